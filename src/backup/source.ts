@@ -16,7 +16,7 @@ import type { Client } from "../connection/client.ts";
 import { readPages } from "../connection/pages.ts";
 import { Patience } from "../connection/patience.ts";
 import { cacheLevel } from "../machine/feature-level.ts";
-import { isCacheKey } from "../operations/cache-keys.ts";
+import { cachesPrefix, isCacheKey } from "../operations/cache-keys.ts";
 import {
   isInRange,
   type KeyRange,
@@ -24,6 +24,7 @@ import {
   type LeaseId,
   type ListedLease,
   type ListOperation,
+  listAllKeys,
   noLease,
   type ReadOperation,
   type Reply,
@@ -207,6 +208,17 @@ export class BackupSource {
     });
     return nodes.some(({ status }) => hasCaches(status));
   };
+
+  /**
+   * Returns whether a key that is written under the caches' prefix can become a cache entry. A
+   * cluster below that level, such as one that is just starting, raises itself at any moment unless
+   * the prefix already holds ordinary keys.
+   */
+  async reservesCachePrefix(): Promise<boolean> {
+    if (await this.hasCaches()) return true;
+    const page = await this.read({ ...listAllKeys, prefix: cachesPrefix, limit: 1 }, "listed");
+    return page?.items.length === 0 || (await this.hasCaches());
+  }
 
   /** Returns the cluster ID, or null if no node responds. */
   async clusterId(): Promise<number | null> {

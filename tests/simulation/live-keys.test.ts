@@ -149,9 +149,14 @@ test("a prefix restore fails if an application creates one of its queues after t
   await old.boat.put("q", "saved");
   await old.boat.queue("q").add(1);
   await boat.put("q", "new");
-  const confirm = async () => void (await boat.queue("q").add(2));
+  const { send } = options.connection;
+  options.connection.send = async (request) => {
+    if (JSON.stringify(request.operation).includes('"kind":"put"'))
+      await boat.queue("q").add(2, { id: "late" });
+    return send(request);
+  };
   await expect(
-    restoreBackup({ ...options, target: await old.backUp(), prefix: "q", confirm }),
+    restoreBackup({ ...options, target: await old.backUp(), prefix: "q", overwrites: true }),
   ).rejects.toMatchObject({ details: { code: "queue-exists", applied: "yes" } });
 });
 

@@ -289,7 +289,8 @@ class Restore {
     let accepted = { changed: 0, deleted: 0 };
     for (;;) {
       const affected = await this.#findAffected(base);
-      const [changed, deleted] = [affected.changed.count, affected.deleted.count];
+      const changed = affected.changed.count;
+      const deleted = affected.deleted.count;
       if (confirm === undefined || (changed <= accepted.changed && deleted <= accepted.deleted)) {
         const onlyAdds = confirm !== undefined && changed + deleted === 0;
         return this.#createWork(base, { onlyAdds, isDryRun: false });
@@ -324,7 +325,7 @@ class Restore {
   }
 
   async #renameReservedKeys(copy: KeyCopy): Promise<void> {
-    if (!copy.hasCacheKeys || !(await this.#destination.source.hasCaches())) return;
+    if (!copy.hasCacheKeys || !(await this.#destination.source.reservesCachePrefix())) return;
     const reserved = new ReservedKeys();
     for (const page of copy.pages()) for (const { key } of page) reserved.note(key);
     if (reserved.count === 0) return;

@@ -127,10 +127,14 @@ test("below feature level 9, there are no metrics for caches", async () => {
   expect(await boat.metrics()).not.toMatch(/^rusty_boat_cache_/m);
 });
 
-test("below feature level 9, `import` writes those keys", async () => {
+test("below feature level 9, `import` keeps their names only if such keys hold back the level", async () => {
   const { boat, run } = await start(8);
+  const keys = async () => (await boat.list({ prefix: "~" })).map(({ key }) => key);
+  await run(["import", "-"], { stdin: input });
+  expect(await keys()).toEqual(["~boat-cache_c/:k"]);
+  await boat.put("~boat-cache/old", "");
   expect((await run(["import", "-"], { stdin: input })).stderr).toBe("");
-  expect(await boat.count()).toBe(2);
+  expect(await keys()).toEqual(["~boat-cache/c/:k", "~boat-cache/old", "~boat-cache_c/:k"]);
 });
 
 test.each([

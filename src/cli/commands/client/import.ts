@@ -216,7 +216,7 @@ async function importAll(
   const live = new LiveKeys(destination);
   const writer = new BatchWriter(destination, { live });
   const { reserved } = checked;
-  const renames = reserved.count > 0 && (await destination.source.hasCaches());
+  const renames = reserved.count > 0 && (await destination.source.reservesCachePrefix());
   if (renames) reserved.checkNames();
   const { done } = writer;
   const progress = () => `${pluralize(done.keys, "key")} written, up to line ${done.line}`;
