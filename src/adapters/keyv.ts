@@ -58,9 +58,15 @@ export class KeyvBoat {
     this.#instances.setNamespace(namespace);
   }
 
-  /** Each Keyv instance calls this once. The store emits no events, because its methods throw. */
+  /** @internal Only Keyv 6 reads this. Without capabilities, it wraps the store in its bridge. */
+  get capabilities(): undefined {
+    this.#instances.addKeyv6();
+    return undefined;
+  }
+
+  /** The store emits no events, because its methods throw. */
   on(): this {
-    this.#instances.add();
+    this.#instances.addListener();
     return this;
   }
 

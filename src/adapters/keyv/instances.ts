@@ -1,16 +1,22 @@
 /**
  * Tracks the Keyv instances that use one store. Each instance adds an error listener to the store,
- * and so can the application. Keyv 5 then also sets the store's `namespace`, which overwrites that of any other instance.
+ * and so can the application. Keyv 5 then also sets the store's `namespace`, which overwrites
+ * the namespace of any other instance.
  */
 
 /** @internal */
 export class Instances {
-  #count = 0;
+  #listenerCount = 0;
+  #hasKeyv6 = false;
   #namespace: string | undefined;
   readonly #namespaces = new Set<string | undefined>();
 
-  add(): void {
-    this.#count += 1;
+  addListener(): void {
+    this.#listenerCount += 1;
+  }
+
+  addKeyv6(): void {
+    this.#hasKeyv6 = true;
   }
 
   setNamespace(namespace: string | undefined): void {
@@ -28,12 +34,13 @@ export class Instances {
   }
 
   get areAllKeyv6(): boolean {
-    return this.#count > 0 && !this.hasKeyv5;
+    return this.#hasKeyv6 && !this.hasKeyv5;
   }
 
   /** Whether a call can come from an instance whose namespace is not `namespace`. */
   get isNamespaceAmbiguous(): boolean {
-    return this.#count > 1 && this.#namespaces.size > 1;
+    if (!this.hasKeyv5) return false;
+    return this.#hasKeyv6 || (this.#listenerCount > 1 && this.#namespaces.size > 1);
   }
 
   /** Returns whether the key starts with a namespace of Keyv 5. */

@@ -134,25 +134,20 @@ test("two Keyv 6 instances can share a store, and clear their namespaces at the 
   expect(await Promise.all(all.map((keyv) => keyv.get("k:1")))).toEqual([undefined, 1, undefined]);
 });
 
-test("a store that two namespaces of Keyv 5 share refuses `clear`", async () => {
+test.each(versions)("a store that Keyv 5 shares with Keyv %d refuses `clear`", async (_, Keyv) => {
   const store = new KeyvBoat(t.boat);
   const pages = new Keyv5({ store, namespace: "pages", throwOnErrors: true });
-  const tokens = new Keyv5({ store, namespace: "tokens" });
+  const tokens = new Keyv({ store, namespace: "tokens" });
   for (const keyv of [pages, tokens]) await keyv.set("k", "v");
   expect((await errorOf(pages.clear())).message).toContain("its own `new KeyvBoat");
   expect([await t.boat.count(), warnings.length]).toEqual([2, 1]);
 });
 
-test("Keyv 5 clears its own namespace beside an error listener and a namespace of Keyv 6", async () => {
-  const store = new KeyvBoat(t.boat).on("error", () => {});
-  const pages = new Keyv5({ store, namespace: "pages" });
-  const tokens = new Keyv6({ store, namespace: "tokens" });
-  for (const keyv of [pages, tokens]) await keyv.set("k", "v");
-  await pages.clear();
-  expect([await pages.get("k"), await tokens.get("k")]).toEqual([undefined, "v"]);
-  await pages.set("k", "v");
-  await tokens.clear();
-  expect([await pages.get("k"), await tokens.get("k")]).toEqual(["v", undefined]);
+test("an error listener on the store does not keep Keyv 5 from clearing", async () => {
+  const keyv = new Keyv5({ store: new KeyvBoat(t.boat).on("error", () => {}) });
+  await keyv.set("k", "v");
+  await keyv.clear();
+  expect(await t.boat.count()).toBe(0);
 });
 
 test.each(storeOptions)(
