@@ -170,7 +170,7 @@ export class NoClusterInFolderError extends OperatorError {
     super({
       code: errorTable.unreachable.commandLine,
       message: `there is no cluster in ${dataFolder}`,
-      reason: `${dataSource} points to this folder, but it contains no cluster.json and no readable journal; if the path is correct, list the nodes in ${dataSource === "--data" ? "--nodes" : "RUSTY_BOAT_URL"}`,
+      reason: `${dataSource} points to this folder, but it contains no cluster.json and no readable journal; if the path is correct, list the nodes in RUSTY_BOAT_URL${dataSource === "RUSTY_BOAT_DATA" ? "" : ` and omit ${dataSource}`}`,
       suggestions: [
         `correct the path in ${dataSource}`,
         { purpose: "to start a new cluster there", command: "cluster up" },

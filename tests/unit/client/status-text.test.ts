@@ -111,7 +111,7 @@ test.each([
   ["(disk fine)", {}],
   ["(slows-writes snapshot 3)", { slowdown: { cause: "snapshot", node: 3 } }],
   ["(slows-writes weather 3)", {}],
-  ["(slows-writes lag x)", {}],
+  ["(slows-writes snapshot x)", {}],
   ['(gateway-problems "(level 9)")', { gatewayProblems: ["(level 9)"] }],
   [
     "(loading-snapshot (last 1 1))",

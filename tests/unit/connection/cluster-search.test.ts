@@ -122,7 +122,7 @@ test("fails if an explicit data folder contains no cluster", () =>
   expectFailure(() => find({ ...withoutCluster, secretFile: "of another folder" }), {
     code: "no-cluster",
     message: "there is no cluster in d",
-    reason: expect.stringMatching(/^--data points to this folder.*RUSTY_BOAT_URL$/),
+    reason: expect.stringMatching(/^--data points to this folder.*RUSTY_BOAT_URL and omit --data$/),
     suggestions: [
       "correct the path in --data",
       { purpose: "to start a new cluster there", command: "cluster up" },

@@ -33,7 +33,7 @@ const everyField =
   (held-back (client (name "host c")))
   (lost-commits (1 (leader 2) (commit 57))) (slow-followers (3 100 200))
   (election-timer (due-ms 700) (max-ms 300)) (counters (leader-changes 2)) (disk full) (removed)
-  (catching-up) (slows-writes lag 3) (reply-bytes 4096) (unconfirmed-by 1) (rejected-by 3)
+  (catching-up) (slows-writes snapshot 3) (reply-bytes 4096) (unconfirmed-by 1) (rejected-by 3)
   (gateway-problems "no port"))`.replaceAll(/\s+/g, " ");
 
 test("a status with every field is formatted as it was parsed", () => {
@@ -51,7 +51,7 @@ test("the short status has only the fields that clients poll", () => {
       "(supported-level 9) (level 8) (level-is-settled) " +
       '(store (revision 30) (keys 20) (sessions 2) (hash "029ee390") (leases 1)) ' +
       '(identity (id "3a49d641e96c") (parent "2087bf453e35") (unnamed-until 1) (restore "mark")) ' +
-      "(awaits-restore) (slows-writes lag 3) (reply-bytes 4096))",
+      "(awaits-restore) (slows-writes snapshot 3) (reply-bytes 4096))",
   );
 });
 

@@ -128,8 +128,8 @@ export const restoreCommand = command({
     for (const other of ["--at", "--key", "--prefix", "--overwrite", "--dry-run"] as const)
       pickExclusive(call, ["--verify", "--abandon", other]);
     pickExclusive(call, ["--key", "--prefix"]);
-    checkPrefixVariable(call);
     if (call.args.abandon === true) return withConnection(call, abandon);
+    if (call.args.verify !== true) checkPrefixVariable(call);
     const { at, store, "backup-key-file": file } = call.args;
     const { key, warnings } = await loadKey(call.context, { file });
     const moment = parseRestorePoint(at);
