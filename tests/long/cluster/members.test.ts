@@ -176,7 +176,12 @@ test("`cluster remove` stops a node that an interrupted `cluster replace` left r
     flags: ["--http=off"],
   });
   try {
-    expect((await small.runClusterCommand("replace", "2", "--timeout=1ms")).exit).toBe(5);
+    // On a busy machine, the command can give up before it has reached a node.
+    const exit = await eventually("the command reaches the cluster", async () => {
+      const result = await small.runClusterCommand("replace", "2", "--timeout=1ms");
+      return result.exit === 3 ? null : result.exit;
+    });
+    expect(exit).toBe(5);
     await eventually("node 3 has replaced node 2", async () =>
       (await small.runClusterCommand("doctor")).stdout.match(
         /^Node [13] is the leader, but node 2 was removed from the cluster and can be stopped/,

@@ -272,7 +272,7 @@ test("followers keep the backup current under a standalone leader, also beside a
   await first.stop();
   await second.logs("following the changes");
   await save(boat);
-  expect((await boat.status()).leader).toBe(3);
+  expect(await eventually("a leader is known", async () => (await boat.status()).leader)).toBe(3);
 
   const command = spawn([
     released.executable,
