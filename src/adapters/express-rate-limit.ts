@@ -1,5 +1,6 @@
 /** Store for express-rate-limit. Each client of the application has one counter (counters.ts). */
 import { createHash } from "node:crypto";
+import { isWidePrefix } from "../connection/named-keys.ts";
 import type { Boat } from "../library/boat.ts";
 import { BoatError } from "../library/errors.ts";
 import { type ForwardedErrorCode, warn } from "../library/recipes/warnings.ts";
@@ -31,7 +32,9 @@ export class RateLimitStore {
   /** Creates a store that uses a client from `connect` or `open`. */
   constructor(boat: Boat, options: LimiterStoreOptions = {}) {
     checkIsObject("RateLimitStore", options);
-    const { prefix = "rl:", timeoutMs } = options;
+    const { prefix: given = "rl:", timeoutMs } = options;
+    // Otherwise, client 21 of `api` would share the counter of client 1 of `api2`.
+    const prefix = typeof given === "string" && isWidePrefix(given) ? `${given}:` : given;
     this.#counters = new Counters("RateLimitStore", boat, { prefix, timeoutMs });
     this.#fixedPrefix = boat.scope().prefix + prefix;
     this.#hasOwnPrefix = options.prefix !== undefined;

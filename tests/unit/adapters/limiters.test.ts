@@ -113,6 +113,11 @@ describe("the store for express-rate-limit", () => {
     expect((await new RateLimitStore(t.boat, { prefix: "login:" }).get("ann")).totalHits).toBe(1);
   });
 
+  test("a prefix does not run into the client's key", async () => {
+    await storeOf(t.boat, { prefix: "api2" }).increment("1");
+    expect((await storeOf(t.boat, { prefix: "api" }).increment("21")).totalHits).toBe(1);
+  });
+
   test("`get` and `decrement` do not start a window", async () => {
     const store = storeOf();
     await store.decrement("a");
