@@ -112,8 +112,9 @@ export type {
 } from "./library/writes.ts";
 
 /**
- * Creates a client for a cluster. This does not wait for the cluster to be reachable. Instead, each
- * call fails if no node responds within its timeout. Passing a string is shorthand for the `nodes`
+ * Creates a client for a cluster. Over UDP, this does not wait for the cluster to be reachable.
+ * Instead, each call fails if no node responds within its timeout. With `ws://` or `wss://`
+ * addresses, one of them must accept a connection. Passing a string is shorthand for the `nodes`
  * option.
  *
  *     await using boat = await connect();

@@ -49,7 +49,7 @@ const rescueCopySuggestion = (location: Parameters<typeof recoverSuggestion>[1])
   );
 
 const restoreBackupSuggestion: Suggestion & SuggestedCommand = {
-  purpose: "if you have a backup, restore it into a new cluster",
+  purpose: "if you have a backup, start a new cluster in NEW_FOLDER, and restore it there",
   command: "cluster restore",
   args: ["BACKUP"],
   options: { data: "NEW_FOLDER" },
@@ -73,7 +73,10 @@ const withoutFileSuggestion = ({ node, isAlone }: JournalLocation): Suggestion =
 /** Returns advice for any cluster size, because no log is left that would list the members. */
 const withoutLogSuggestions = ({ node }: JournalLocation): readonly Suggestion[] => [
   `if the cluster has other nodes and still works, leave node ${node} stopped`,
-  { ...restoreBackupSuggestion, purpose: "otherwise, restore a backup into a new cluster" },
+  {
+    ...restoreBackupSuggestion,
+    purpose: "otherwise, start a new cluster in NEW_FOLDER, and restore a backup there",
+  },
 ];
 
 /**
