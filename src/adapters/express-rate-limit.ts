@@ -1,7 +1,6 @@
 /** Store for express-rate-limit. Each client of the application has one counter (counters.ts). */
 import { createHash } from "node:crypto";
-import { isWidePrefix } from "../connection/named-keys.ts";
-import type { Boat } from "../library/boat.ts";
+import { Boat } from "../library/boat.ts";
 import { BoatError } from "../library/errors.ts";
 import { type ForwardedErrorCode, warn } from "../library/recipes/warnings.ts";
 import { type Count, Counters, checkIsObject } from "./counters.ts";
@@ -34,7 +33,7 @@ export class RateLimitStore {
     checkIsObject("RateLimitStore", options);
     const { prefix: given = "rl:", timeoutMs } = options;
     // Otherwise, client 21 of `api` would share the counter of client 1 of `api2`.
-    const prefix = typeof given === "string" && isWidePrefix(given) ? `${given}:` : given;
+    const prefix = typeof given === "string" && Boat.isWidePrefix(given) ? `${given}:` : given;
     this.#counters = new Counters("RateLimitStore", boat, { prefix, timeoutMs });
     this.#fixedPrefix = boat.scope().prefix + prefix;
     this.#hasOwnPrefix = options.prefix !== undefined;

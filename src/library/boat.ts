@@ -4,6 +4,7 @@ import { dataFlag, withFlags } from "../base/data-flag.ts";
 import { addMs } from "../base/ids.ts";
 import { explainNewStore, type StorePin } from "../client/stores/known-store.ts";
 import { Client, type ClientTarget, holderOf } from "../connection/client.ts";
+import { isWidePrefix } from "../connection/named-keys.ts";
 import type { QueueQuery, SweepStep, SweptReply } from "../operations/queues/queue-operations.ts";
 import { untilAborted } from "./abort.ts";
 import { checkFields, checkLimits, checkOptions, checkRevision } from "./arguments.ts";
@@ -187,6 +188,8 @@ export class Boat {
   static readonly checkFields = checkFields;
   /** @internal */
   static readonly checkWidePrefix = checkWidePrefix;
+  /** @internal */
+  static readonly isWidePrefix = isWidePrefix;
   /** @internal */
   static readonly keysOfSecret = keysOfSecret;
   /** @internal */
