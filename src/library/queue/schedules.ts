@@ -24,7 +24,7 @@ import { groupBytesMax } from "../../operations/queues/timed-steps.ts";
 import { checkArgument, checkOptions, fieldError } from "../arguments.ts";
 import { type CallOptions, callOptions, limitsIn } from "../calls.ts";
 import { type Entry, encodeKey, isLongerThan } from "../entry.ts";
-import { racesLostError } from "../errors.ts";
+import { hasCode, racesLostError } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Host } from "../recipes/host.ts";
 import { notReserved, type Reservable, reserve } from "../recipes/reservations.ts";
@@ -138,6 +138,7 @@ type ScheduleRecord = {
 type Definition = Pick<ScheduleRecord, "timing" | "rules" | "checksPrevious" | "trace"> & {
   readonly name: string;
   readonly json: string;
+  readonly hasDefaultOverlap: boolean;
 };
 
 /**
@@ -282,7 +283,14 @@ function checkSchedule(
     json,
     call,
   );
-  return { name, timing, rules, checksPrevious, json };
+  return {
+    name,
+    timing,
+    rules,
+    checksPrevious,
+    json,
+    hasDefaultOverlap: options.overlap === undefined,
+  };
 }
 
 async function writeWithRetries(
@@ -324,16 +332,24 @@ async function writeWithRetries(
 async function writeSchedule(
   root: KeyCalls,
   keys: QueueKeys,
-  { name, timing, rules, checksPrevious, json, trace }: Definition,
+  { name, timing, rules, checksPrevious, json, trace, hasDefaultOverlap }: Definition,
   limits: CallOptions,
 ): Promise<{ changed: boolean; nextAt: number | null } | null> {
   const key = keys.repeat + name;
   const entry = await root.get(key, limits);
   const before = parseSchedule(entry);
   const keepsTiming = before !== null && isSame(before.timing, timing);
-  const keepsRules = isSame(before?.rules, rules) && before?.checksPrevious === checksPrevious;
-  if (keepsTiming && keepsRules && JSON.stringify(before.data) === json)
-    return { changed: false, nextAt: before.nextAt };
+  const isSameButOverlap =
+    keepsTiming &&
+    isSame({ ...before.rules, overlap: undefined }, { ...rules, overlap: undefined }) &&
+    JSON.stringify(before.data) === json;
+  const unchanged = { changed: false, nextAt: before?.nextAt ?? null };
+  if (
+    isSameButOverlap &&
+    before.rules.overlap === rules.overlap &&
+    before.checksPrevious === checksPrevious
+  )
+    return unchanged;
   const { unixMs: now } = await root.readTime(limits);
   const { lastAt, skipped } = before ?? {};
   // Compute a cron schedule's next run from its last run, not from the current time. The clocks may
@@ -354,8 +370,15 @@ async function writeSchedule(
       signalStep(keys, {}),
     ],
   };
-  const { succeeded } = await root.txn(change, { ...limits, ...atFloorLevel });
-  return succeeded ? { changed: true, nextAt } : null;
+  try {
+    const { succeeded } = await root.txn(change, { ...limits, ...atFloorLevel });
+    return succeeded ? { changed: true, nextAt } : null;
+  } catch (error) {
+    // A schedule of 0.11.0 grows when it gets the default `overlap`. That can wait for a later
+    // call, and must not keep an application from starting in a full store.
+    if (isSameButOverlap && hasDefaultOverlap && hasCode(error, "store-full")) return unchanged;
+    throw error;
+  }
 }
 
 /** @internal Returns a queue's schedules, sorted by name. */

@@ -182,6 +182,19 @@ describe("jobs that add follow-up jobs in a full store", () => {
   });
 });
 
+test("in a full store, an old schedule waits for the default `overlap`, but a real change fails", async () => {
+  await restartWithQuota(t);
+  const queue = t.boat.queue("q");
+  const options = { everyMs: 60_000, group: "g" };
+  const { nextAt } = await queue.repeat("s", 1, { ...options, overlap: "allow" });
+  await t.boat.put("rest", "");
+  await fillStore(t.boat);
+  for (let size = 1; await unlessFull(t.boat.put("rest", "x".repeat(size))); ) size += 1;
+  expect(await queue.repeat("s", 1, options)).toEqual({ changed: false, nextAt });
+  expect(await unlessFull(queue.repeat("s", 1, { ...options, overlap: "wait" }))).toBeNull();
+  expect(await unlessFull(queue.repeat("s", 2, options))).toBeNull();
+});
+
 test("if a full store rejects a scheduled run, the error names the schedule", async () => {
   await restartWithQuota(t);
   const queue = t.boat.queue("q");
