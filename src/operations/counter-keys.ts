@@ -16,7 +16,7 @@ import type { ByteRange } from "../base/bytes.ts";
 import { rateLimitPrefix } from "./limits.ts";
 
 const counterMark = "~boat-count";
-/** A counter's name must not end with this mark, or its key would be that of a window. */
+/** A counter's name must not end with this mark, or the counter would be mistaken for a window. */
 export const windowMark = "~window";
 const windowEnd = windowMark + counterMark;
 

@@ -48,7 +48,7 @@ describe.skipIf(lacksChromium())("a store of 9 MiB", () => {
     const shows = (selector: string, hasText: string | RegExp) =>
       page.locator(selector, { hasText }).first().waitFor();
 
-    /** Compares the sizes in all four places, and returns those of `cluster status`. */
+    /** Compares the sizes in all four places, and returns the sizes in `cluster status`. */
     async function compareSizes() {
       const { space } = JSON.parse((await cluster.runClusterCommand("status", "--json")).stdout);
       const { totalBytes, parts } = space;

@@ -136,7 +136,7 @@ describe.skipIf(lacksRelease(lastRelease))("a cluster running the last release",
         const [target, jobs] = [seen.rounds + rounds, seen.jobs];
         const look = () => (seen.rounds >= target && seen.jobs > jobs) || null;
         isAwaited = true;
-        await Promise.race([running, eventually(`${release.name} goes on`, look, timeoutMs)]);
+        await Promise.race([running, eventually(`${release.name} continues`, look, timeoutMs)]);
         isAwaited = false;
       },
       stop(): Promise<void> {

@@ -142,7 +142,7 @@ describe("an isolated leader that has accepted a write", () => {
   });
 });
 
-test("the keys of an earlier time are those of that time, or are not recorded", async () => {
+test("an earlier time shows the keys as they were then, or says that they are not recorded", async () => {
   const { recording, read } = run(3000, "1500 put color blue", "2200 put color red");
   const colorAt = async (at: number) => {
     const { revision } = revisionAt(recording, at);

@@ -59,7 +59,7 @@ describe("someone who records a session and later obtains the secret", () => {
 
   /**
    * Derives the keys from the secret and the recording, and returns the request
-   * if they decrypt it. `privateKey` stands in for the responder's ephemeral key.
+   * if they decrypt it. `privateKey` replaces the responder's ephemeral key.
    */
   function readRequest(recording, privateKey: Uint8Array): string | null {
     const [key] = keys.of("peer");
