@@ -66,6 +66,8 @@ export class StoreScenario {
       this.#probe();
       this.#interruptRecovered();
     }
+    // A client's first write after a change of stores can fail, so it may not have locked there yet.
+    this.#probe();
   }
 
   get #founder(): SimServer {
