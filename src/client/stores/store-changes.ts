@@ -107,9 +107,12 @@ export class StoreChanges {
     const kinds = nodes.reports(now).map(({ reachability }) => reachability.kind);
     const gone = kinds.filter((kind) => kind === "other-cluster" || kind === "refused");
     const isGone = 2 * gone.length > kinds.length;
-    // A node that does not name its store may hold any of the rivals.
+    // A node that does not name its store may hold any of the rivals. Following a node of a third
+    // store leads to the predecessor too, if the two share their cluster ID.
     const id = storeTagIn(original)?.id ?? noStore;
-    const rival = this.#rivals.find((one) => one.id === id || id === noStore)?.kind;
+    const rival = this.#rivals.find(
+      (one) => one.id === id || id === noStore || one.cluster === cluster,
+    )?.kind;
     // If the predecessor runs at all of the store's addresses, an operator has undone the recovery.
     if (rival === "predecessor" && kinds.some((kind) => kind !== "other-cluster")) return;
     const isWrong = rival === "wrong" || (rival === "copy" && !isGone);
@@ -127,7 +130,10 @@ export class StoreChanges {
   onChecked({ action, store, rivals }: Choice, responders: readonly Node[]): void {
     const judged = [store?.id, ...rivals.map(({ id }) => id)];
     const others = this.#rivals.filter(({ id }) => !judged.includes(id));
-    this.#rivals = [...rivals, ...others].slice(0, clientLimits.nodesMax);
+    const seen = [...rivals, ...this.#rivals].filter(({ cluster }) => cluster !== undefined);
+    this.#rivals = [...rivals, ...others]
+      .slice(0, clientLimits.nodesMax)
+      .map((rival) => ({ ...rival, cluster: seen.find(({ id }) => id === rival.id)?.cluster }));
     if (action !== "move" || store === undefined) return;
     const { nodes, transport, core } = this.#options;
     for (const node of nodes.all) {

@@ -17,7 +17,12 @@ export type ClientView = {
 };
 
 /** A store that the client must not take for a replacement just because its own store is silent. */
-export type Rival = { readonly id: StoreId; readonly kind: "predecessor" | "wrong" | "copy" };
+export type Rival = {
+  readonly id: StoreId;
+  readonly kind: "predecessor" | "wrong" | "copy";
+  /** A predecessor's cluster ID, if a check has seen it. */
+  readonly cluster?: number | undefined;
+};
 
 export type Choice = {
   /** Null if nothing speaks for or against the client's store, so that a replacement may follow. */
@@ -88,7 +93,8 @@ export function chooseStore(view: ClientView): Choice {
 /** A guess does not make a client leave its store, but it is enough to make the client wait for it. */
 function rivalOf(used: StoreFacts | undefined, conflict: Conflict): Rival | null {
   const { kind, earlier, later, likely, real } = conflict;
-  if (used === later && real === later) return { id: earlier.id, kind: "predecessor" };
+  if (used === later && real === later)
+    return { id: earlier.id, kind: "predecessor", cluster: earlier.cluster };
   if (used === later && kind === "superseded" && later.origin !== "restored")
     return { id: earlier.id, kind: "wrong" };
   if (used !== earlier || likely !== earlier || !earlier.isLive) return null;

@@ -82,3 +82,7 @@ test.each([
   expect(found).not.toBeNull();
   checkStores(found);
 });
+
+test("a third store with the predecessor's cluster ID does not lead a client back there", () => {
+  expect(() => checkStores(158000389)).not.toThrow();
+});
