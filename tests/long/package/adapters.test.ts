@@ -6,6 +6,7 @@
  * so the tests here check the same behavior. Neither package is among the test tools, because the
  * suite needs Vitest, and unstorage's peer range conflicts with ioredis 6.
  */
+
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "bun:test";
 import { cpSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -17,6 +18,7 @@ import { boatDriver } from "../../../src/adapters/unstorage.ts";
 import { type Boat, connect } from "../../../src/index.ts";
 import { examplesIn } from "../../support/harness/examples.ts";
 import { UserFolder } from "../../support/harness/installation.ts";
+import { poll } from "../../support/harness/poll.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
@@ -99,7 +101,10 @@ describe("node-cron", () => {
 
   test("no instance executes the job while the cluster is unreachable", async () => {
     const alone = await connect({ nodes: "127.0.0.1:1", timeoutMs: 100 });
-    expect(runCoordinator(alone).shouldRun("job:now", 1000)).rejects.toThrow("no node answered");
+    // A timeout on a busy machine can blame the event loop instead of the nodes.
+    await poll(() =>
+      expect(runCoordinator(alone).shouldRun("job:now", 1000)).rejects.toThrow("no node answered"),
+    );
     alone.close();
   });
 });

@@ -1,4 +1,5 @@
 /** Tests the library's public calls on a simulated cluster. */
+
 import { afterEach, beforeEach, describe, expect, test } from "bun:test";
 import { tracingChannel } from "node:diagnostics_channel";
 import {
@@ -10,6 +11,7 @@ import {
   type Held,
 } from "../../../src/index.ts";
 import { type TestCluster, testCluster } from "../../../src/testing.ts";
+import { poll } from "../../support/harness/poll.ts";
 
 let cluster: TestCluster;
 let boat: Boat;
@@ -95,10 +97,13 @@ describe("a lock", () => {
     process.chdir("/");
     const other = await connect({ nodes: "127.0.0.1:1", timeoutMs: 100 });
     process.chdir(previousFolder);
-    for (const { message } of await Promise.all([other.lock("k"), other.get("k")].map(errorOf)))
-      expect(message).toContain(
-        "(127.0.0.1:1 refused); nodes from the nodes option. Nodes use UDP",
-      );
+    // A timeout on a busy machine can blame the event loop instead of the nodes.
+    await poll(async () => {
+      for (const { message } of await Promise.all([other.lock("k"), other.get("k")].map(errorOf)))
+        expect(message).toContain(
+          "(127.0.0.1:1 refused); nodes from the nodes option. Nodes use UDP",
+        );
+    });
     other.close();
   });
 

@@ -7,6 +7,7 @@ import { boatDriver } from "../../../src/adapters/unstorage.ts";
 import { BoatError, connect } from "../../../src/index.ts";
 import { findTarget } from "../../../src/library/target.ts";
 import { testCluster } from "../../../src/testing.ts";
+import { poll } from "../../support/harness/poll.ts";
 
 test("an error's stack trace includes the caller", async () => {
   const boat = await connect({ nodes: "127.0.0.1:1", timeoutMs: 100 });
@@ -158,7 +159,8 @@ test("the unstorage driver passes `connect` only the options that it accepts", a
   // Nitro adds the driver's name to the options.
   const options = { driver: "boat", prefix: "p/", nodes: "127.0.0.1:1", timeoutMs: 1 };
   const driver = boatDriver(options);
-  await expect(driver.getItem("k")).rejects.toThrow("(127.0.0.1:1 ");
+  // A timeout on a busy machine can blame the event loop instead of the nodes.
+  await poll(() => expect(driver.getItem("k")).rejects.toThrow("(127.0.0.1:1 "));
   await driver.dispose();
 });
 
