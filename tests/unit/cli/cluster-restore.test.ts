@@ -1,13 +1,14 @@
 /**
  * Tests `cluster restore` into a store that clients are writing to or that has reached its quota.
  */
-import { afterAll, expect, test } from "bun:test";
+import { afterAll, expect, spyOn, test } from "bun:test";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { backupFileName, encodeBackupFile } from "../../../src/backup/backup-file.ts";
 import { concat, decodeUtf8 } from "../../../src/base/bytes.ts";
 import { noRevision, revision } from "../../../src/base/ids.ts";
+import * as questions from "../../../src/cli/confirm.ts";
 import { changePageSchema } from "../../../src/operations/watch-messages.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { setQuota } from "../../../src/store/store.ts";
@@ -149,6 +150,24 @@ test("--prefix names the keys that it would change or delete, and needs --overwr
   expect((await restore(cluster, "--prefix", "k101")).stdout).toContain("10 added, 0 changed");
   const { stdout } = await restore(cluster, "--prefix", "k100", "--overwrite");
   expect(stdout).toContain("9 added, 1 changed, 1 deleted, 0 unchanged");
+});
+
+test("a prefix restore that has to ask again says why, and how to get past the question", async () => {
+  const cluster = clusterInUse();
+  using _terminal = spyOn(questions, "canAsk").mockReturnValue(true);
+  using _confirm = spyOn(questions, "confirm")
+    .mockImplementationOnce(async () => {
+      cluster.write("k1000y", "new");
+      return true;
+    })
+    .mockResolvedValueOnce(true);
+  const { exit, stderr } = await restore(cluster, "--prefix", "k1000");
+  expect(exit).toBe(0);
+  expect(stderr.trim().split("\n")).toEqual([
+    expect.stringContaining("would delete 1 key"),
+    expect.stringMatching(/still writing .* --overwrite/),
+    expect.stringContaining("would delete 2 keys"),
+  ]);
 });
 
 test("a prefix restore that did not have to ask spares the keys that clients write meanwhile", async () => {

@@ -178,6 +178,14 @@ async function restore(
   const isDryRun = args["dry-run"] === true;
   const startedAt = performance.now();
   const progress = createProgress(messages);
+  let questionCount = 0;
+  const confirmChanges = async (affected: AffectedKeys): Promise<void> => {
+    if (questionCount++ > 0)
+      await messages.printLine(
+        "clients are still writing under this prefix; stop them, or run the command with --overwrite",
+      );
+    await askToOverwrite(scope.context, affected);
+  };
   const printDifference = ({ kind, version }: Difference) =>
     output.print({
       text: () => `${signs[kind]} ${formatKey(version.key)}`,
@@ -194,10 +202,7 @@ async function restore(
     },
     key: args.key,
     prefix: args.prefix,
-    confirm:
-      args.overwrite === true || args.key !== undefined
-        ? undefined
-        : (affected) => askToOverwrite(scope.context, affected),
+    confirm: args.overwrite === true || args.key !== undefined ? undefined : confirmChanges,
     skipsExistingQueues: args["skip-existing-queues"],
     withoutAuth: args["without-auth"],
     overwrites: args.overwrite,
