@@ -32,7 +32,7 @@ const headlines: Readonly<Record<string, Result>> = {
     row: "8 workers with separate connections",
     peer: "BullMQ",
   },
-  "a full cache of 10 kB values, 64 callers": {
+  "a full cache of 10 kB values, 90 % reads, 64 callers": {
     section: "Caches and messages",
     row: "cache, nine hits for each put | 64",
     peer: "Valkey",

@@ -56,7 +56,7 @@ export class RateLimitStore {
     return hitsOf(await this.#counters.addToWindow(this.#nameOf(key), 1, this.#windowMs));
   }
 
-  /** Returns the hits, or undefined if no window has started. */
+  /** Returns the hits, or undefined if no window has started. Needs a limiter or a `prefix`. */
   async get(key: string): Promise<RateLimitHits | undefined> {
     const count = await this.#counters.get(this.#existingNameOf(key, "get"));
     return count === null ? undefined : hitsOf(count);
@@ -73,7 +73,7 @@ export class RateLimitStore {
       );
   }
 
-  /** Forgets the hits. */
+  /** Forgets the hits. Needs a limiter or a `prefix`. */
   async resetKey(key: string): Promise<void> {
     await this.#counters.delete(this.#existingNameOf(key, "resetKey"));
   }
