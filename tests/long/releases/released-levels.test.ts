@@ -14,6 +14,7 @@ import {
   describeRecorded,
   expectApplicationData,
   expectApplicationToContinue,
+  expiredKeysOf,
   parts,
   recordedSecret,
   recordings,
@@ -75,7 +76,9 @@ describe.each(oldestAndNewest(recordings))("the files written by $release", (sto
       await step("has all keys with their revisions, history, authors and leases", async () => {
         await using boat = await connect({ nodes, secretFile });
         await expectApplicationData(boat, recorded, { hasRevisions: true });
-        expect(await (await etcd.logIn("root")).allKeys()).toEqual(recorded.etcdKeys);
+        const expired = expiredKeysOf(recorded);
+        const kvs = recorded.etcdKeys.kvs.filter(({ key }) => !expired.includes(atob(key)));
+        expect(await (await etcd.logIn("root")).allKeys()).toEqual({ kvs, count: `${kvs.length}` });
         const { items } = JSON.parse(await run("client lease ls --json"));
         expect(items).toMatchObject(
           recorded.leases.map(({ remainingMs, leftMs, ...lease }) => lease),

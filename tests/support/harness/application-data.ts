@@ -161,14 +161,33 @@ export const describeRecorded = (
 ) => JSON.parse(readFileSync(join(folder, `${name}.json`), "utf8"));
 
 /**
+ * Returns the recorded keys whose expiry time has passed. From level 10 on, these are the completed
+ * jobs with the default `keepIdMs`.
+ */
+export const expiredKeysOf = ({ keys }: ApplicationData): string[] =>
+  keys.flatMap(({ key, expiresAt = Infinity }) => (expiresAt <= Date.now() ? key : []));
+
+/** Waits until the store has deleted the expired keys, and returns the remaining data. */
+async function afterExpiry(boat: Boat, recorded: ApplicationData): Promise<ApplicationData> {
+  const expired = expiredKeysOf(recorded);
+  if (expired.length === 0) return recorded;
+  for (const key of expired)
+    await eventually(`${key} has expired`, async () => ((await boat.get(key)) ? null : true));
+  const keys = recorded.keys.filter(({ key }) => !expired.includes(key));
+  // One log entry deletes all of them.
+  return { ...recorded, keys, revision: recorded.revision + 1 };
+}
+
+/**
  * Asserts that the store contains the expected data. Set `hasRevisions` to false after a restore or
  * an import, because they assign new revisions and do not preserve history.
  */
 export async function expectApplicationData(
   boat: Boat,
-  expected: ApplicationData,
+  recorded: ApplicationData,
   { hasRevisions }: { readonly hasRevisions: boolean },
 ): Promise<void> {
+  const expected = await afterExpiry(boat, recorded);
   const withMoment = new Set(expected.keys.flatMap(({ key, expiresAt }) => (expiresAt ? key : [])));
   // Restores and imports write and delete these marker keys themselves, so they are not compared.
   const isCompared = ({ key }: { key: string }) =>
@@ -189,7 +208,7 @@ export async function expectApplicationData(
   const actual = await readApplicationData(boat);
   expect(comparable(actual)).toMatchObject(comparable(expected));
   const oldest = Math.min(...actual.keys.map(({ revision }) => revision));
-  if (!hasRevisions) expect(oldest).toBeGreaterThan(expected.revision);
+  if (!hasRevisions) expect(oldest).toBeGreaterThan(recorded.revision);
 }
 
 /**
