@@ -36,7 +36,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 24
+          node-version: 26
       - name: Allow the user namespaces in which tests simulate several hosts
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - name: Install Valkey, which the gate would otherwise get through micromamba

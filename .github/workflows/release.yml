@@ -27,7 +27,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 24
+          node-version: 26
       - run: npm ci
       - run: npm run release:prepare -- "$GITHUB_REF_NAME" --no-fixtures
       - name: Draft the release

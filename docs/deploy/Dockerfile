@@ -1,6 +1,6 @@
 # Build: docker build -t rusty-boat:local -f docs/deploy/Dockerfile .
 # This stage builds the executable for the image's platform.
-FROM node:24-trixie-slim AS build
+FROM node:26-trixie-slim AS build
 WORKDIR /source
 COPY package.json package-lock.json .npmrc ./
 RUN npm ci --ignore-scripts && npm rebuild bun

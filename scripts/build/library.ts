@@ -111,6 +111,12 @@ const workerFiles = {
 const folderOfModule = 'var moduleFolder = typeof __dirname === "string" ? __dirname : "";';
 
 /**
+ * Code that stops a program at startup on a version of Node.js that the library cannot run on,
+ * because npm only warns about `engines`.
+ */
+const runtimeCheck = `if (Promise.withResolvers === undefined) throw new Error("rusty-boat needs Node.js ${project.engines.node}");`;
+
+/**
  * A plugin that makes the other entry points import the library's classes by package name, so that
  * `instanceof` works across entry points. Bun's code splitting is not an option, because its shared
  * chunks rename the classes.
@@ -180,11 +186,11 @@ async function bundleLazyModule(path: string): Promise<string> {
 }
 
 /**
- * Rewrites `require("node:…")` calls to prefer `process.getBuiltinModule`. An application that
+ * Rewrites `require("node:…")` calls to use `process.getBuiltinModule`. An application that
  * esbuild bundles as an ES module cannot `require` built-in modules.
  */
 function withBuiltins(code: string): string {
-  return code.replaceAll(/\brequire\(("node:[\w/]+")\)/g, "(process.getBuiltinModule?.($1) ?? $&)");
+  return code.replaceAll(/\brequire\(("node:[\w/]+")\)/g, "process.getBuiltinModule($1)");
 }
 
 /**
@@ -215,7 +221,7 @@ async function writeEntryPoint(path: string): Promise<void> {
     external: [`*/${workerModule}`, `*/${backupModule}`, ...Object.keys(adapted)],
     define: { workerFiles: JSON.stringify(workerFiles) },
   };
-  const banner = `"use strict";${path === "embedded" ? folderOfModule : ""}`;
+  const banner = `"use strict";${runtimeCheck}${path === "embedded" ? folderOfModule : ""}`;
   const commonJs = toAscii(withBuiltins(await bundle(path, { ...options, format: "cjs", banner })));
   write(`${path}.cjs`, commonJs);
   if (isAdapter) {

@@ -69,12 +69,11 @@ const runtimes = await findRuntimes();
 
 function cellsOf({ load, other, turns }: Comparison): readonly string[] {
   const medianOf = (side: "own" | "theirs", field: keyof CallFigures): string =>
-    number(median(turns.map((turn) => turn[side]?.[field] ?? Number.NaN)));
+    number(median(turns.map((turn) => turn[side][field] ?? Number.NaN)));
   const own = (["perSecond", "p50Us", "p99Us", "processorUs", "wakeUps"] as const).map((field) =>
     medianOf("own", field),
   );
-  if (turns[0]?.theirs === null) return [load, ...own, `no ${other} in this runtime`, "", ""];
-  const ratio = summary(turns.map((turn) => turn.own.perSecond / turn.theirs!.perSecond));
+  const ratio = summary(turns.map((turn) => turn.own.perSecond / turn.theirs.perSecond));
   const range = `${formatRatio(ratio.min)} to ${formatRatio(ratio.max)}`;
   return [
     load,

@@ -2,7 +2,7 @@
  * `bun run measure queue`: compares completed jobs per second with BullMQ or an earlier release.
  */
 import { join } from "node:path";
-import { temporaryFolder, usualBasePort } from "../shared/cluster.ts";
+import { usualBasePort } from "../shared/cluster.ts";
 import { choice, integer, parseCommandLine, toggle } from "../shared/command-line.ts";
 import {
   ethernetMtu,
@@ -83,10 +83,7 @@ const shapes = [
   { name: "adding one by one", workers: 0, concurrency: 0, own: {}, ratioMin: 0 },
 ].map((shape) => ({ ...shape, rates: [[], []] as [number[], number[]] }));
 
-// Transpile the load generator, because Node.js 20 cannot run TypeScript.
-const program = join(temporaryFolder(), "queue-load.mjs");
-const source = await Bun.file(join(import.meta.dir, "queue-load.ts")).text();
-await Bun.write(program, new Bun.Transpiler({ loader: "ts" }).transformSync(source));
+const program = join(import.meta.dir, "queue-load.ts");
 
 /**
  * Starts a load generator and returns a function that runs one measurement. The process is reused

@@ -42,21 +42,12 @@ export const installConda = (
     ]),
   );
 
-/** Installs the given major version of Node.js and returns the path of its executable. */
-export const installNode = async (major: number): Promise<string> =>
-  join(await installConda(`node-${major}`, [`nodejs=${major}`]), "bin", "node");
+/** The major version of Node.js that the checks run on. */
+export const nodeMajor = 26;
 
-/**
- * Looks for the given major version of Node.js on the PATH and in the cache, without installing
- * anything. Returns its path, or null if it is not found.
- */
-export function findNode(major: number): string | null {
-  const isWanted = (path: string | null): path is string =>
-    path !== null &&
-    existsSync(path) &&
-    Bun.spawnSync([path, "--version"]).stdout.toString().startsWith(`v${major}.`);
-  return [Bun.which("node"), join(cache, `node-${major}`, "bin", "node")].find(isWanted) ?? null;
-}
+/** Installs Node.js and returns the path of its executable. */
+export const installNode = async (): Promise<string> =>
+  join(await installConda(`node-${nodeMajor}`, [`nodejs=${nodeMajor}`]), "bin", "node");
 
 /**
  * Installs npm packages, given with exact versions, and returns the `node_modules` folder. Set

@@ -27,7 +27,7 @@ them with npm, and Node.js with micromamba; a row whose tools cannot be installe
 
 const rows = [...reloadRows, ...processRows, ...testRunnerRows, ...webRows, ...middlewareRows];
 const titleOf = ({ name, runtime }: Row): string =>
-  `${runtime === "bun" ? "Bun" : `Node.js ${runtime}`}: ${name}`;
+  `${runtime === "bun" ? "Bun" : "Node.js"}: ${name}`;
 
 if (!flags["install-only"]) await buildExecutable();
 const tarball = flags["install-only"] ? null : await packLibrary();
@@ -36,7 +36,7 @@ for (const row of rows.filter((one) => flags.only?.test(titleOf(one)) !== false)
     let tools: { readonly runtime: string; readonly modules: string | null };
     try {
       tools = {
-        runtime: row.runtime === "bun" ? process.execPath : await installNode(row.runtime),
+        runtime: row.runtime === "bun" ? process.execPath : await installNode(),
         modules: row.packages === undefined ? null : await installPackages(row.packages),
       };
     } catch (error) {

@@ -169,30 +169,11 @@ export const freedBytesMin = 16 << 10;
  */
 export function freeBytes(bytes: Uint8Array): void {
   if (bytes.length < freedBytesMin) return;
-  const buffer: { readonly byteLength: number; transfer?(length: number): unknown } = bytes.buffer;
+  const buffer = bytes.buffer as ArrayBuffer;
   // Allow for one extra byte, because on Bun a cipher returns its result in a buffer that is one
   // byte too long.
   if (bytes.byteOffset !== 0 || buffer.byteLength > bytes.length + 1) return;
-  if (buffer.transfer === undefined) discardingPort?.postMessage(null, [buffer]);
-  else buffer.transfer(0);
-}
-
-type Port = { postMessage(message: null, transfer: object[]): void; close(): void };
-
-/**
- * Frees buffers on Node.js 20, which lacks `ArrayBuffer.transfer`. A closed port takes over the
- * buffers of a message and then drops the message.
- */
-const discardingPort = "transfer" in ArrayBuffer.prototype ? null : createClosedPort();
-
-function createClosedPort(): Port | null {
-  const { MessageChannel } = globalThis as unknown as {
-    MessageChannel?: new () => { port1: Port };
-  };
-  if (MessageChannel === undefined) return null;
-  const { port1 } = new MessageChannel();
-  port1.close();
-  return port1;
+  buffer.transfer(0);
 }
 
 export function concat(parts: readonly Uint8Array[]): Uint8Array {

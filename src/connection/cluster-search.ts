@@ -16,9 +16,9 @@ import { isNodeId } from "../base/ids.ts";
 import { defaultDatagramBytes } from "../base/network.ts";
 import { errorTable } from "../client/failure.ts";
 import type { NodeTarget } from "../client/status/cluster-status.ts";
-import { sleep } from "../platform/deferred.ts";
 import { loopbackHost } from "../platform/local-hosts.ts";
 import { resolveAddress } from "../platform/resolve-host.ts";
+import { sleep } from "../platform/sleep.ts";
 import { systemClock } from "../platform/system.ts";
 import {
   greetingMs,
@@ -266,7 +266,7 @@ export async function askGateways(
   const failure = { exitCode: exitCodes.unreachable, effect: "nothing was sent" };
   const message = `cannot connect to ${gateways.join(", ")}`;
   if (typeof WebSocket === "undefined") {
-    const reason = "this runtime has no WebSocket support; use Node.js 22 or later, Bun or Deno";
+    const reason = "this runtime has no WebSocket support";
     const suggestions = ["pass the nodes' addresses"];
     throw new OperatorError({ ...failure, code: "no-websocket", message, reason, suggestions });
   }

@@ -24,7 +24,7 @@ import {
   toNodeStatusReport,
 } from "../client/status/cluster-status.ts";
 import { clientLimits } from "../client/timing.ts";
-import { sleep } from "../platform/deferred.ts";
+import { sleep } from "../platform/sleep.ts";
 import type {
   AdminCommand,
   AdminOutcome,

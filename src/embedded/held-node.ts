@@ -14,7 +14,6 @@ import { budgetsFor } from "../node/budgets.ts";
 import type { NodeConfig } from "../node/config.ts";
 import type { Logger } from "../node/logger.ts";
 import type { Admission, NodeHandle } from "../node/start-node.ts";
-import { deferred } from "../platform/deferred.ts";
 import { toNodeConfig } from "./config.ts";
 import type { Task } from "./messages.ts";
 import type { Settings } from "./options.ts";
@@ -38,7 +37,7 @@ export class HeldNode {
   readonly #task: Task;
   readonly #startNode: (config: NodeConfig) => NodeHandle;
   readonly #log: Logger;
-  readonly #ended = deferred<void>();
+  readonly #ended = Promise.withResolvers<void>();
   #state: "starting" | "serving" | "restarting" | "stopping" = "starting";
   /** The merged tuning options of this process and the other clients of the shared node. */
   #tuning: Tuning;

@@ -8,7 +8,6 @@ import { startWorker } from "#start-worker";
 import { withDataFlag } from "../base/data-flag.ts";
 import { toSafeMessage } from "../base/safe-message.ts";
 import { AbortError, type BoatError } from "../index.ts";
-import { deferred } from "../platform/deferred.ts";
 import { exportKeptInputs } from "../platform/input-file.ts";
 import { lookupInTurn } from "../platform/resolve-host.ts";
 import { type DirectClients, isBatch } from "./direct-route.ts";
@@ -56,9 +55,9 @@ export class NodeThread implements RunningNode {
   readonly #worker: Worker;
   readonly #folder: string;
   readonly #listeners: Listeners;
-  readonly #ready = deferred<Results[keyof Results]>();
-  readonly #failed = deferred<BoatError>();
-  readonly #exited = deferred<void>();
+  readonly #ready = Promise.withResolvers<Results[keyof Results]>();
+  readonly #failed = Promise.withResolvers<BoatError>();
+  readonly #exited = Promise.withResolvers<void>();
   #isReady = false;
   /**
    * The reason why the thread is exiting: a failure, null for a clean stop, or undefined if no

@@ -16,7 +16,6 @@ import type { Logger } from "../node/logger.ts";
 import type { Admission } from "../node/start-node.ts";
 import { cachesPrefix } from "../operations/cache-keys.ts";
 import { channelsPrefix } from "../operations/channel-keys.ts";
-import { deferred } from "../platform/deferred.ts";
 import { systemClock } from "../platform/system.ts";
 import { pause } from "./sharing/greeting.ts";
 import type { Guests } from "./sharing/guests.ts";
@@ -64,7 +63,7 @@ type Parts = {
  * the function keeps waiting in the background and raises the level after that client exits.
  */
 export function raiseLevel({ node, guests, log, folder, level }: Parts): Promise<void> {
-  const decided = deferred<void>();
+  const decided = Promise.withResolvers<void>();
   const stays = `${folder} stays below feature level ${latestLevel}, so it lacks the features and fixes of that level`;
 
   async function waitForGuests(): Promise<void> {

@@ -3,9 +3,8 @@
  * reentrant, so such a call waits forever if the callback awaits it.
  *
  * The async context distinguishes such a call from concurrent callers that merely share a client.
- * Before Node.js 24, tracking the context adds about 0.2 µs to every `await` in the process, so it
- * is enabled only while a callback is being tracked. Browsers have no async context. There, only a
- * call made before the callback's first `await` is noticed.
+ * Browsers have no async context. There, only a call made before the callback's first `await` is
+ * noticed.
  */
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { Clock } from "../base/clock.ts";
@@ -13,15 +12,11 @@ import { formatLockName, type LockName } from "../client/locks/lock-queue.ts";
 import { callAfter } from "./recipes/host.ts";
 import { warnOnce } from "./recipes/warnings.ts";
 
-const timing = {
-  /**
-   * How long a nested call waits before the warning. A callback may start a call without awaiting
-   * it, and that call succeeds once the callback has returned.
-   */
-  warningMs: 1000,
-  /** How long an election's callback is tracked, since it usually runs until the process exits. */
-  electionMs: 10_000,
-} as const;
+/**
+ * How long a nested call waits before the warning. A callback may start a call without awaiting it,
+ * and that call succeeds once the callback has returned.
+ */
+const warningMs = 1000;
 
 /** One run of a callback under a lock. */
 type Run = LockName & { readonly owner: NestedLocks };
@@ -48,16 +43,11 @@ export class NestedLocks {
   /** Runs the callback of a lock that has been acquired. */
   async run<T>({ kind, name }: LockName, work: () => T | Promise<T>): Promise<T> {
     const run: Run = { kind, name, owner: this };
-    const stopTracking = (): void => {
-      if (trackedRuns.delete(run) && trackedRuns.size === 0) context.disable();
-    };
     trackedRuns.add(run);
-    const cancel = kind === "elect" ? callAfter(this.#host, timing.electionMs, stopTracking) : null;
     try {
       return await context.run([...enclosingRuns(), run], work);
     } finally {
-      cancel?.();
-      stopTracking();
+      trackedRuns.delete(run);
     }
   }
 
@@ -68,7 +58,7 @@ export class NestedLocks {
   observe(lock: LockName, limit: number, acquiring: Promise<unknown>): void {
     const runs = enclosingRuns().filter((run) => run.owner === this && isSameLock(run, lock));
     if (runs.length === 0) return;
-    const cancel = callAfter(this.#host, timing.warningMs, () => {
+    const cancel = callAfter(this.#host, warningMs, () => {
       this.#blocked.add(runs);
       // A semaphore is stuck only if every holder is waiting for another slot.
       const holders = [...this.#blocked]

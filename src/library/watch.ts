@@ -22,7 +22,6 @@ import {
 } from "../operations/command.ts";
 import type { KeyFilter } from "../operations/key-filter.ts";
 import { watcherLimits } from "../operations/watch-messages.ts";
-import { deferred } from "../platform/deferred.ts";
 import { interruptibleBy } from "../platform/interruptible.ts";
 import { addAbortListener, removeAbortListener } from "./abort.ts";
 import { checkArgument, checkFields, checkFlag, checkLimits, checkValue } from "./arguments.ts";
@@ -249,7 +248,7 @@ class WatchReader {
   #ready: Promise<void> | null = null;
   #isStopped = false;
   #isRead = false;
-  readonly #stopped = deferred<"stopped">();
+  readonly #stopped = Promise.withResolvers<"stopped">();
   readonly #untilStopped = interruptibleBy(this.#stopped.promise);
 
   constructor(calls: Calls, options: ReaderOptions) {

@@ -1,5 +1,5 @@
 /** Polls a replica until it reaches a state, because its interface is synchronous. */
-import { sleep } from "../platform/deferred.ts";
+import { sleep } from "../platform/sleep.ts";
 import { systemClock } from "../platform/system.ts";
 
 /**

@@ -8,7 +8,7 @@ import { must } from "../base/assert.ts";
 import { addMs } from "../base/ids.ts";
 import { runAdminRequest } from "../connection/node-client.ts";
 import { floorLevel } from "../machine/feature-level.ts";
-import { sleep } from "../platform/deferred.ts";
+import { sleep } from "../platform/sleep.ts";
 import { systemClock } from "../platform/system.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import { knownLeader } from "../raft/state.ts";

@@ -5,7 +5,6 @@
 
 import type { OperatorError } from "../base/error.ts";
 import type { StateMachine } from "../machine/state-machine.ts";
-import { deferred } from "../platform/deferred.ts";
 import { interruptibleBy } from "../platform/interruptible.ts";
 import { systemClock } from "../platform/system.ts";
 import type { StreamTo } from "../protocol/stream/status.ts";
@@ -66,7 +65,7 @@ async function runRepair(
 ): Promise<RepairOutcome> {
   const { transport, stopRequested } = options;
   const { cluster, incarnation } = damaged.salvage.identity;
-  const finished = deferred<RepairOutcome>();
+  const finished = Promise.withResolvers<RepairOutcome>();
   const streamTo: StreamTo = (to, receiver) => socket.streamTo(to, receiver);
   const repairing = new RepairingReplica({
     ...damaged,

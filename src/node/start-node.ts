@@ -3,7 +3,7 @@
  * journal, runs the replica on a socket, joins the cluster, and stops. See also life-cycle.ts.
  *
  * Signals, exit codes and gateways are handled by the `node` command. Embedded nodes run this same
- * code, even on Node.js 20. `NodeHost` abstracts over the differences between these environments.
+ * code, also on Node.js. `NodeHost` abstracts over the differences between these environments.
  */
 
 import type { Address } from "../base/address.ts";
@@ -11,7 +11,6 @@ import { formatAddress } from "../base/address.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { FeatureLevel, NodeId } from "../base/ids.ts";
 import { latestLevel } from "../machine/feature-level.ts";
-import { deferred } from "../platform/deferred.ts";
 import type { SecureSocket } from "../platform/secure-socket.ts";
 import type { UdpSocket } from "../platform/udp-socket.ts";
 import { memberIds } from "../raft/membership.ts";
@@ -86,9 +85,9 @@ type NodeListener = {
 };
 
 export function startNode(config: NodeConfig, log: Logger, host: NodeHost): NodeHandle {
-  const stopRequest = deferred<StopMode>();
-  const listening = deferred<Address | null>();
-  const admitted = deferred<Admission>();
+  const stopRequest = Promise.withResolvers<StopMode>();
+  const listening = Promise.withResolvers<Address | null>();
+  const admitted = Promise.withResolvers<Admission>();
   const lifeCycle = new NodeLifeCycle();
   const links = new LinkFilter((id, address) => lifeCycle.isAddressOf(id, address));
   const stopped = runNode(

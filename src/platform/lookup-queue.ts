@@ -5,7 +5,6 @@
  */
 import type { Clock } from "../base/clock.ts";
 import { distantPast, type Millis, millis } from "../base/ids.ts";
-import { deferred } from "./deferred.ts";
 
 /** Returns the IP addresses of a host name, or an empty array on failure. It never rejects. */
 export type Lookup = (host: string) => Promise<readonly string[]>;
@@ -79,7 +78,7 @@ export class LookupQueue {
 
   #add(host: string): PendingLookup {
     if (this.#pending.size >= lookupLimits.namesMax) this.#removeUnwanted();
-    const { promise: result, resolve } = deferred<readonly string[]>();
+    const { promise: result, resolve } = Promise.withResolvers<readonly string[]>();
     const pending: PendingLookup = { state: "waiting", wantedUntil: distantPast, result, resolve };
     this.#pending.set(host, pending);
     return pending;

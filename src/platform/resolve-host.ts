@@ -5,7 +5,6 @@ import { type Address, isLoopback } from "../base/address.ts";
 import type { Clock } from "../base/clock.ts";
 import { exponentialBackoff } from "../base/duration.ts";
 import { addMs, type Millis, noDeadline } from "../base/ids.ts";
-import { deferred } from "./deferred.ts";
 import { loopbackHost } from "./local-hosts.ts";
 import { type Lookup, LookupQueue } from "./lookup-queue.ts";
 import { systemClock } from "./system.ts";
@@ -93,7 +92,7 @@ async function awaitLookup(
   if (numeric !== null) return [numeric];
   const now = systemClock.now();
   const deadline = addMs(now, timeoutMs);
-  const { promise, resolve } = deferred<readonly string[]>();
+  const { promise, resolve } = Promise.withResolvers<readonly string[]>();
   const turnEndsAt = addMs(now, Math.min(lookupTiming.turnMs, timeoutMs / 2));
   const cancelExpedite = systemClock.scheduleAt(turnEndsAt, () => {
     if (isUrgent()) queue.expedite(host);
@@ -115,7 +114,7 @@ async function awaitLookup(
 }
 
 function takesLongerThan(work: Promise<unknown>, ms: number): Promise<boolean> {
-  const { promise, resolve } = deferred<boolean>();
+  const { promise, resolve } = Promise.withResolvers<boolean>();
   const cancel = systemClock.scheduleAt(addMs(systemClock.now(), ms), () => resolve(true));
   void work.then(() => resolve(false));
   return promise.finally(cancel);

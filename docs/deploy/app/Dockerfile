@@ -1,5 +1,5 @@
 # The image of the two example applications. See ../compose.md for the setup steps.
-FROM node:24-trixie-slim
+FROM node:26-trixie-slim
 WORKDIR /app
 COPY rusty-boat-*.tgz ./
 # A new volume takes the owner of the folder on which it is mounted.

@@ -19,8 +19,8 @@ export type CallFigures = Readonly<
 export type Comparison = {
   readonly load: string;
   readonly other: string;
-  /** The results of each round. `theirs` is null if the runtime does not include SQLite. */
-  readonly turns: readonly { readonly own: CallFigures; readonly theirs: CallFigures | null }[];
+  /** The results of each round. */
+  readonly turns: readonly { readonly own: CallFigures; readonly theirs: CallFigures }[];
 };
 
 type Call = () => unknown;
@@ -35,12 +35,11 @@ const value = (): string => `${valueCount++}`.padEnd(64, "x");
 
 /**
  * Opens a database in WAL mode with a sync on every commit, and returns a function that writes one
- * row. Returns null if SQLite is unavailable, as in Node.js before 22.13.
+ * row.
  */
-async function openSqlite(file: string): Promise<Call | null> {
+async function openSqlite(file: string): Promise<Call> {
   const name = process.versions.bun === undefined ? "node:sqlite" : "bun:sqlite";
-  const sqlite = await import(name).catch(() => null);
-  if (sqlite === null) return null;
+  const sqlite = await import(name);
   const database = new (sqlite.DatabaseSync ?? sqlite.Database)(file);
   database.exec("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL");
   database.exec("CREATE TABLE kv (key TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID");
@@ -98,7 +97,7 @@ for (const { load, callers, own, other, theirs } of loads) {
   for (let turn = 0; turn < warmupTurns; turn++) await run(callers, own);
   const turns = [];
   for (let turn = 0; turn < turnCount; turn++)
-    turns.push({ own: await run(callers, own), theirs: theirs && (await run(callers, theirs)) });
+    turns.push({ own: await run(callers, own), theirs: await run(callers, theirs) });
   comparisons.push({ load, other, turns });
 }
 await echo.terminate();

@@ -38,7 +38,7 @@ function fillNpmCache(node: string): Promise<string> {
 type BaseImages = Readonly<Record<"slim" | "machine" | "node" | "npmCache", string>>;
 
 export async function installBaseImages(): Promise<BaseImages> {
-  const node = join(await installNode(24), "..", "..");
+  const node = join(await installNode(), "..", "..");
   const [slim, machine, npmCache] = await Promise.all([
     installDebian("slim", []),
     installDebian("machine", ["systemd", "dbus", "openssh-server", "curl"]),
@@ -62,7 +62,7 @@ export const createImagesStep = (folders: BaseImages, publicKey: string): Step =
 
     import docker.io/library/debian:13-slim "${folders.slim}"
     # This Node.js would look for OpenSSL's configuration in the folder that it was installed in.
-    node=docker.io/library/node:24-trixie-slim
+    node=docker.io/library/node:26-trixie-slim
     build $node "${folders.node}" 'FROM debian:13-slim' 'COPY bin /usr/local/bin' 'COPY lib /usr/local/lib' \\
       'RUN useradd --uid 1000 --create-home node' 'ENV OPENSSL_CONF=/dev/null'
     build $node "${folders.npmCache}" "FROM $node" 'COPY _cacache /root/.npm/_cacache' 'ENV npm_config_offline=true'

@@ -87,7 +87,7 @@ async function checkMiddleware(project: Project, command: "dev" | "start"): Prom
 
 export const middlewareRows: readonly Row[] = (["dev", "start"] as const).map((command) => ({
   name: `next ${command}, with middleware in the Edge runtime`,
-  runtime: 24,
+  runtime: "node",
   packages: nextPackages,
   check: (project) => checkMiddleware(project, command),
 }));

@@ -10,8 +10,7 @@ import { executable, output } from "../../shared/programs.ts";
 
 export type Row = {
   readonly name: string;
-  /** A Node.js major version, or "bun". */
-  readonly runtime: number | "bun";
+  readonly runtime: "node" | "bun";
   readonly packages?: readonly string[];
   readonly check: (project: Project) => Promise<unknown>;
 };

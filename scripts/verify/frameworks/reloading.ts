@@ -59,16 +59,14 @@ const compiles =
   };
 
 export const reloadRows: readonly Row[] = [
-  ...[22, 24].flatMap((runtime) => [
-    { name: "node --watch", runtime, check: restarts("--watch") },
-    {
-      name: "node --test --watch",
-      runtime,
-      check: restarts("--test --watch", "a.test.js", countingTest),
-    },
-  ]),
+  { name: "node --watch", runtime: "node", check: restarts("--watch") },
   {
-    ...{ name: "tsx watch", runtime: 24, packages: ["tsx@4.23.16"] },
+    name: "node --test --watch",
+    runtime: "node",
+    check: restarts("--test --watch", "a.test.js", countingTest),
+  },
+  {
+    ...{ name: "tsx watch", runtime: "node", packages: ["tsx@4.23.16"] },
     check: restarts("node_modules/.bin/tsx watch", "main.ts"),
   },
   {
@@ -107,7 +105,7 @@ export const reloadRows: readonly Row[] = [
   },
   {
     name: "two copies of the library share a folder and their errors",
-    runtime: 24,
+    runtime: "node",
     async check({ folder, write, run }) {
       cpSync(join(folder, "node_modules"), join(folder, "copy/node_modules"), { recursive: true });
       cpSync(join(folder, "lib"), join(folder, "copy"), { recursive: true });

@@ -212,14 +212,14 @@ async function reloadWithBacklog(project: Project): Promise<void> {
 }
 
 export const processRows: readonly Row[] = [
-  ...([22, 24, "bun"] as const).map((runtime) => ({
+  ...(["node", "bun"] as const).map((runtime) => ({
     name: "node:cluster, while the holder is killed five times",
     runtime,
     check: killHolders,
   })),
   {
     name: "a deployment starts the new process first, and a script runs beside them",
-    runtime: 24,
+    runtime: "node",
     async check(project) {
       const notes = new Notes(project);
       const old = project.run("counter.js");
@@ -240,7 +240,7 @@ export const processRows: readonly Row[] = [
     },
   },
   {
-    ...{ name: "PM2 in cluster mode, with a reload", runtime: 24, packages: ["pm2@7.0.4"] },
+    ...{ name: "PM2 in cluster mode, with a reload", runtime: "node", packages: ["pm2@7.0.4"] },
     async check(project) {
       const notes = new Notes(project);
       const pm2 = (line: string) =>
@@ -258,7 +258,7 @@ export const processRows: readonly Row[] = [
   },
   {
     name: "PM2 with 100,000 waiting jobs, reloaded ten times under load",
-    runtime: 24,
+    runtime: "node",
     packages: ["pm2@7.0.4"],
     check: reloadWithBacklog,
   },

@@ -38,7 +38,7 @@ const importing = (names: string, from: string): string =>
 
 export const testRunnerRows: readonly Row[] = [
   {
-    ...{ name: "fake timers of node:test", runtime: 24 },
+    ...{ name: "fake timers of node:test", runtime: "node" },
     check: passes(
       "--test",
       "a.test.js",
@@ -54,7 +54,7 @@ export const testRunnerRows: readonly Row[] = [
     ),
   },
   {
-    ...{ name: "fake timers of Vitest", runtime: 24, packages: ["vitest@5.1.2"] },
+    ...{ name: "fake timers of Vitest", runtime: "node", packages: ["vitest@5.1.2"] },
     check: passes(
       "node_modules/.bin/vitest run",
       "a.test.js",
@@ -62,7 +62,7 @@ export const testRunnerRows: readonly Row[] = [
     ),
   },
   {
-    ...{ name: "fake timers of Jest", runtime: 24, packages: ["jest@30.5.2"] },
+    ...{ name: "fake timers of Jest", runtime: "node", packages: ["jest@30.5.2"] },
     check: passes(
       "node_modules/.bin/jest",
       "a.test.cjs",

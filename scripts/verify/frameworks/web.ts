@@ -46,7 +46,7 @@ async function checkEditedHandler({ edit }: Project, server: Program): Promise<v
 
 export const webRows: readonly Row[] = [
   {
-    ...{ name: "Vite's SSR, with a reload and a build", runtime: 24, packages: ["vite@8.4.6"] },
+    ...{ name: "Vite's SSR, with a reload and a build", runtime: "node", packages: ["vite@8.4.6"] },
     async check({ write, run }) {
       write({
         "entry.js": `import "./lib/jobs.js";
@@ -78,7 +78,7 @@ export const webRows: readonly Row[] = [
     },
   },
   {
-    ...{ name: "next dev, with a reload", runtime: 24, packages: nextPackages },
+    ...{ name: "next dev, with a reload", runtime: "node", packages: nextPackages },
     async check(project) {
       writePages(project);
       const server = project.run(`node_modules/.bin/next dev -H 127.0.0.1 -p ${port}`);
@@ -99,7 +99,7 @@ export const webRows: readonly Row[] = [
     },
   },
   {
-    ...{ name: "next build, and its standalone server", runtime: 24, packages: nextPackages },
+    ...{ name: "next build, and its standalone server", runtime: "node", packages: nextPackages },
     async check(project) {
       writePages(project);
       project.write({

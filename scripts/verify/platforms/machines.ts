@@ -14,6 +14,7 @@ import {
   installNode,
   installOnce,
   installPackages,
+  nodeMajor,
   unpackDebian,
 } from "../../shared/installs.ts";
 import { temporaryFolder } from "../../shared/leftovers.ts";
@@ -123,17 +124,22 @@ const muslRow: Row = {
 };
 
 const arm64Row: Row = {
-  title: "arm64 in qemu: the executable, Node.js 20",
+  title: "arm64 in qemu: the executable, Node.js",
   async install() {
     const qemu = join(await installTools(), "usr/bin/qemu-aarch64");
-    const wanted = { architecture: "arm64", packages: ["nodejs"], withDependencies: true } as const;
-    const root = await unpackDebian("node-arm64", wanted);
+    const wanted = { architecture: "arm64", packages: ["libc6"], withDependencies: true } as const;
+    const root = await unpackDebian("libc-arm64", wanted);
+    const node = await installConda(
+      `node-${nodeMajor}-arm64`,
+      [`nodejs=${nodeMajor}`],
+      "linux-aarch64",
+    );
     const bun = await installBun("linux-arm64");
     return async ({ tarball, basePort }) => {
       const machine = {
         ...{ folder: await installPackage(tarball), prefix: [qemu, "-L", root], isEmulated: true },
         executable: [await compileFor("linux-arm64", bun)],
-        runtimes: [[join(root, "usr/bin/node")]],
+        runtimes: [[join(node, "bin", "node")]],
       };
       await runJob(machine, basePort);
     };
@@ -148,10 +154,10 @@ const unusualRow = (
   prepare: (folder: string) => Promise<Partial<Machine>>,
   install: () => Promise<unknown> = needNamespaces,
 ): Row => ({
-  title: `${title}: the executable, Node.js 22, Bun`,
+  title: `${title}: the executable, Node.js, Bun`,
   async install() {
     await install();
-    const runtimes = [[await installNode(22)], [process.execPath]];
+    const runtimes = [[await installNode()], [process.execPath]];
     return async ({ tarball, basePort }) => {
       const folder = await installPackage(tarball);
       const machine = { folder, executable: [executable], runtimes, ...(await prepare(folder)) };
@@ -210,9 +216,7 @@ const macRow: Row = {
 };
 
 export const machineRows: readonly Row[] = [
-  ...[20, 22, 24].map((major) =>
-    runtimeRow(`Node.js ${major}`, async () => [await installNode(major)]),
-  ),
+  runtimeRow("Node.js", async () => [await installNode()]),
   runtimeRow("Bun", async () => [process.execPath]),
   runtimeRow("Deno", async () => [
     join(await installConda("deno", ["deno"]), "bin", "deno"),

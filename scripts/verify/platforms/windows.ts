@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { scripts, version } from "../../../package.json";
 import { cache } from "../../shared/go-programs.ts";
-import { installConda, installOnce, unpackDebian } from "../../shared/installs.ts";
+import { installConda, installOnce, nodeMajor, unpackDebian } from "../../shared/installs.ts";
 import { endPrograms } from "../../shared/processes.ts";
 import { installPackage, type Machine, type Row, runJob, startCommand, startOn } from "./job.ts";
 import { compileFor, createNamespaces, installBun, launcher, needNamespaces } from "./machines.ts";
@@ -104,11 +104,14 @@ async function checkDifferences(machine: Machine, node: string): Promise<void> {
 }
 
 export const windowsRow: Row = {
-  title: "Windows in Wine: the executable, Node.js 22, Bun",
+  title: "Windows in Wine: the executable, Node.js, Bun",
   async install() {
     await needNamespaces();
     const root = await unpackDebian("wine", { architecture: "amd64", packages });
-    const node = join(await installConda("node-22-windows", ["nodejs=22"], "win-64"), "node.exe");
+    const node = join(
+      await installConda(`node-${nodeMajor}-windows`, [`nodejs=${nodeMajor}`], "win-64"),
+      "node.exe",
+    );
     const bun = await installBun("win32-x64");
     const prefix = await createPrefix(root);
     return async ({ tarball, basePort }) => {

@@ -17,7 +17,6 @@ import type { Message, Subscription } from "../../library/channels/subscription.
 import { BoatError } from "../../library/errors.ts";
 import { callOnAbort, type Host, sleep } from "../../library/recipes/host.ts";
 import { Retries } from "../../library/recipes/retries.ts";
-import { deferred } from "../../platform/deferred.ts";
 import {
   type Call,
   callTypes,
@@ -68,8 +67,8 @@ export class Member {
   /** Why the server is not subscribed. Null while it is, and during the first attempt. */
   #failure: unknown = null;
   /** These resolve when the first attempt to subscribe, and to write the key, has ended. */
-  readonly #subscribed = deferred<void>();
-  readonly #joined = deferred<void>();
+  readonly #subscribed = Promise.withResolvers<void>();
+  readonly #joined = Promise.withResolvers<void>();
   readonly #ready: Promise<void>;
   #isStarting = true;
 

@@ -5,7 +5,7 @@
 import { type ClusterSpace, clusterSpace } from "../../client/status/cluster-space.ts";
 import { mostUpToDate } from "../../client/status/cluster-status.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
-import { sleep } from "../../platform/deferred.ts";
+import { sleep } from "../../platform/sleep.ts";
 import type { Destination } from "../destination.ts";
 
 const timing = { pollMs: 100, attemptsMax: 100 } as const;

@@ -24,7 +24,6 @@ import type { EmbeddedNode } from "../../library/embedded-node.ts";
 import { callOnAbort } from "../../library/recipes/host.ts";
 import type { BackupStatus } from "../../library/status.ts";
 import { applicationGarbage } from "../../platform/application-garbage.ts";
-import { deferred } from "../../platform/deferred.ts";
 import { memoryLimitBytes } from "../../platform/resources.ts";
 import { describeFailure } from "../failure.ts";
 import type { Failure } from "../messages.ts";
@@ -405,7 +404,7 @@ export class NodeBackup {
    * because some calls cannot be aborted, such as a write to an unresponsive network file system.
    */
   async #unlessAbandoned(work: Promise<void>, writing: AbortController): Promise<void> {
-    const abandoned = deferred<void>();
+    const abandoned = Promise.withResolvers<void>();
     const stopListening = callOnAbort([this.#abandoning.signal], () => {
       abandoned.resolve();
       writing.abort();

@@ -5,7 +5,6 @@
  */
 import type { Socket } from "node:net";
 import { readU32, writeU32 } from "../../base/little-endian.ts";
-import { deferred } from "../../platform/deferred.ts";
 
 const headerBytes = 5;
 const kinds = { message: 0, datagrams: 1 } as const;
@@ -25,11 +24,11 @@ export class Frames {
    */
   onDatagrams: ((batch: Uint8Array) => void) | null = null;
   readonly #socket: Socket;
-  readonly #closed = deferred<null>();
+  readonly #closed = Promise.withResolvers<null>();
   /**
    * The next incoming message. The two sides take turns, so at most one message is ever waiting.
    */
-  #message = deferred<unknown>();
+  #message = Promise.withResolvers<unknown>();
   readonly #header = new Uint8Array(headerBytes);
   /** The buffer currently being filled: either the header or a frame's body. */
   #part = this.#header;
@@ -50,7 +49,7 @@ export class Frames {
   /** Resolves with the next message, or with null if the connection closes first. */
   async nextMessage(): Promise<unknown> {
     const message = await Promise.race([this.#message.promise, this.closed]);
-    this.#message = deferred();
+    this.#message = Promise.withResolvers();
     return message;
   }
 

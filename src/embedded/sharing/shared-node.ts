@@ -10,7 +10,6 @@ import { exitCodes, OperatorError } from "../../base/error.ts";
 import { addMs } from "../../base/ids.ts";
 import { BoatError } from "../../index.ts";
 import { folderLostError } from "../../node/folder-lost.ts";
-import { deferred } from "../../platform/deferred.ts";
 import { lockTakeover } from "../../platform/locks/takeover-lock.ts";
 import { systemClock } from "../../platform/system.ts";
 import type { DirectClients } from "../direct-route.ts";
@@ -68,7 +67,7 @@ export class SharedNode implements RunningNode {
   #awaitsRestore: boolean;
   readonly #hasBackup: boolean;
   readonly #stopping = new AbortController();
-  readonly #failed = deferred<BoatError>();
+  readonly #failed = Promise.withResolvers<BoatError>();
   /** Whether this process runs the node or is a guest. Null while a takeover is in progress. */
   #role: Role | null = null;
   /**

@@ -7,7 +7,6 @@ import type { Clock } from "../../base/clock.ts";
 import { addMs } from "../../base/ids.ts";
 import { sampleLine } from "../../diagnostics/metrics.ts";
 import type { QueueTotals } from "../../operations/queues/queue-totals.ts";
-import { deferred } from "../../platform/deferred.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import { jobStates } from "../queue/job-types.ts";
 import { keysOfQueue } from "../queue/jobs.ts";
@@ -200,7 +199,7 @@ export class QueueMetrics {
           this.#last = { reading, at: this.#clock.now() };
           this.#pending = null;
         });
-      const late = deferred<void>();
+      const late = Promise.withResolvers<void>();
       const cancel = this.#clock.scheduleAt(addMs(this.#clock.now(), waitMs), late.resolve);
       await Promise.race([this.#pending, late.promise]);
       cancel();

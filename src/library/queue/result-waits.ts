@@ -2,9 +2,7 @@
  * Keeps track of the calls to `Queue.result` that are waiting in this process, so that a worker
  * does not hold back a job that one of its own handlers is waiting for (worker/isolation.ts).
  *
- * The async context tells a handler's call from the calls of the rest of the application. Before
- * Node.js 24, tracking the context slows down every `await` in the process, so it is enabled only
- * while a suspect job runs.
+ * The async context tells a handler's call from the calls of the rest of the application.
  */
 import { AsyncLocalStorage } from "node:async_hooks";
 
@@ -44,6 +42,5 @@ export async function observeResultWaits(handler: () => unknown, onWait: OnWait)
     return await context.run(onWait, handler);
   } finally {
     listeners.delete(onWait);
-    if (listeners.size === 0) context.disable();
   }
 }

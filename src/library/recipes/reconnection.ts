@@ -5,7 +5,6 @@
 import type { Clock } from "../../base/clock.ts";
 import type { Connection } from "../../connection/connection.ts";
 import { readRevisionOperation } from "../../operations/command.ts";
-import { type Deferred, deferred } from "../../platform/deferred.ts";
 import { TimeoutError } from "../errors.ts";
 
 /**
@@ -20,7 +19,7 @@ export class Reconnection {
   readonly #connection: Pick<Connection, "send">;
   readonly #clock: Pick<Clock, "now">;
   /** Resolves when the connection is back. Null while no task is waiting. */
-  #reconnected: Deferred<void> | null = null;
+  #reconnected: PromiseWithResolvers<void> | null = null;
   /** The end of the last task's backoff. */
   #waitsUntil = 0;
 
@@ -38,7 +37,7 @@ export class Reconnection {
     if (!isOutage(error)) return undefined;
     this.#waitsUntil = Math.max(this.#waitsUntil, this.#clock.now() + backoffMs);
     if (this.#reconnected !== null) return this.#reconnected.promise;
-    const reconnected = deferred<void>();
+    const reconnected = Promise.withResolvers<void>();
     this.#reconnected = reconnected;
     void this.#probe().then((isBack) => isBack && reconnected.resolve());
     return reconnected.promise;

@@ -38,8 +38,6 @@ export class AsyncLocalStorage<Store> {
       this.#store = outer;
     }
   }
-
-  disable(): void {}
 }
 
 /** Stub for `hostname` in `node:os`. */

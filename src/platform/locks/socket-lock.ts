@@ -45,7 +45,6 @@ import {
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { join, resolve } from "node:path";
 import { errorCode } from "../../base/error.ts";
-import { deferred } from "../deferred.ts";
 import { inheritOwner } from "../file-owner.ts";
 import { isUnixSocketBound } from "../libc.ts";
 import { ownIdentity, stateOfProcess } from "../process-identity.ts";
@@ -266,7 +265,7 @@ function listen(path: string, { onConnection }: LockOptions): Promise<Server> {
 }
 
 function connectTo(path: string, signal?: AbortSignal): Promise<Socket> {
-  const { promise, resolve: onConnected, reject: onFailed } = deferred<Socket>();
+  const { promise, resolve: onConnected, reject: onFailed } = Promise.withResolvers<Socket>();
   const connection = connect({ path }, () => onConnected(connection));
   connection.on("error", onFailed);
   const giveUp = (): void => {

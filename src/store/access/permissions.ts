@@ -210,17 +210,8 @@ function checkLease(check: Check, id: LeaseId): Denial | null {
   return null;
 }
 
-/**
- * Returns true if any key satisfies `isWanted`. Node.js 20 lacks `Iterator.prototype.some`, and
- * copying the keys into an array could be expensive.
- */
-function hasKey(keys: Iterable<string>, isWanted: (key: string) => boolean): boolean {
-  for (const key of keys) if (isWanted(key)) return true;
-  return false;
-}
-
 const coversKeys = ({ rights }: Actor, right: keyof Rights, keys: Iterable<string>): boolean =>
-  !hasKey(keys, (key) => !covers(rights[right], keyInterval(key)));
+  Iterator.from(keys).every((key) => covers(rights[right], keyInterval(key)));
 
 /**
  * Returns true if the actor may see the lease in a listing. Read access to any one of the lease's
@@ -229,4 +220,4 @@ const coversKeys = ({ rights }: Actor, right: keyof Rights, keys: Iterable<strin
 export const isLeaseVisible = ({ owner, rights, user }: Actor, lease: Lease): boolean =>
   lease.owner === owner ||
   user?.isRoot === true ||
-  hasKey(lease.keys, (key) => covers(rights.read, keyInterval(key)));
+  Iterator.from(lease.keys).some((key) => covers(rights.read, keyInterval(key)));

@@ -63,10 +63,7 @@ export function serializeRevisionTimes({ revisionTimes }: WithTimes): Iterator<U
   const tiers = revisionTimes
     .map(({ revisions, times }, tier) => ({ tier, revisions: [...revisions], times: [...times] }))
     .filter(({ times }) => times.length > 0);
-  // A generator is used because Node.js 20 lacks `Iterator.prototype.map`.
-  return (function* () {
-    for (const tier of tiers) yield tierSchema.encode(tier);
-  })();
+  return tiers.values().map((tier) => tierSchema.encode(tier));
 }
 
 export function deserializeRevisionTimes({ revisionTimes }: WithTimes, block: Uint8Array): boolean {

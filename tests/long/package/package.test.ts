@@ -7,7 +7,6 @@ import { cpSync, existsSync, rmSync, symlinkSync, writeFileSync } from "node:fs"
 import { join } from "node:path";
 import { entryPoints } from "../../../scripts/build/declarations.ts";
 import { embeddedExamples } from "../../../scripts/shared/application.ts";
-import { findNode } from "../../../scripts/shared/installs.ts";
 import { buildLibrary } from "../../../scripts/shared/programs.ts";
 import { examplesIn, libraryProgram } from "../../support/harness/examples.ts";
 import { UserFolder } from "../../support/harness/installation.ts";
@@ -53,7 +52,7 @@ async function run(command: readonly string[], env: Record<string, string> = {})
   return stdout + stderr;
 }
 
-/** Compiles a TypeScript program to a JavaScript file that Node.js 20 can run. */
+/** Compiles a TypeScript program to a JavaScript file. */
 async function writeProgram(file: string, typescript: string): Promise<void> {
   const source = join(folder, file.replace(/js$/, "ts"));
   writeFileSync(source, typescript);
@@ -180,16 +179,11 @@ for (const [name, command] of runtimes) {
   );
 }
 
-test.skipIf(node === null)(
-  "require works without the features that Node.js 20.15 lacks",
-  async () => {
-    const program = `delete process.getBuiltinModule;
-      require("rusty-boat/testing").testCluster().then((cluster) => console.log(cluster.now > 0));`;
-    const flag = "--no-experimental-require-module";
-    const hasFlag = Bun.spawnSync([node!, flag, "-e", "0"]).success;
-    expect(await run([node!, ...(hasFlag ? [flag] : []), "-e", program])).toBe("true\n");
-  },
-);
+test.skipIf(node === null)("a version of Node.js that is too old fails at startup", async () => {
+  const program = `delete Promise.withResolvers;
+    try { require("rusty-boat"); } catch (error) { console.log(error.message); }`;
+  expect(await run([node!, "-e", program])).toBe("rusty-boat needs Node.js >=26\n");
+});
 
 test.skipIf(esbuild === null)("an application bundled as an ES module runs", async () => {
   const flags = ["--bundle", "--platform=node", "--format=esm", "--outfile=bundled.js"];
@@ -211,26 +205,18 @@ test.skipIf(esbuild === null)(
   },
 );
 
-const node24 = findNode(24);
-
-test.skipIf(lacks("Node.js 24", node24 !== null))(
-  "an embedded node runs under node --watch",
-  async () => {
-    writeFileSync(
-      join(folder, "watched.js"),
-      embeddedExamples()[0]!.replace("./state", "./watched"),
-    );
-    const child = Bun.spawn([node24!, "--watch", "watched.js"], { cwd: folder });
-    let text = "";
-    for await (const chunk of child.stdout) {
-      text += Buffer.from(chunk).toString();
-      if (/(Completed|Failed) running/.test(text)) break;
-    }
-    child.kill();
-    await child.exited;
-    expect(text).toMatch(/start number 1\n.*Completed running/s);
-  },
-);
+test.skipIf(node === null)("an embedded node runs under node --watch", async () => {
+  writeFileSync(join(folder, "watched.js"), embeddedExamples()[0]!.replace("./state", "./watched"));
+  const child = Bun.spawn([node!, "--watch", "watched.js"], { cwd: folder });
+  let text = "";
+  for await (const chunk of child.stdout) {
+    text += Buffer.from(chunk).toString();
+    if (/(Completed|Failed) running/.test(text)) break;
+  }
+  child.kill();
+  await child.exited;
+  expect(text).toMatch(/start number 1\n.*Completed running/s);
+});
 
 /** A program that prints how many modules with the worker's code the main thread has loaded. */
 const countsWorkerModules = (data: string): string => `

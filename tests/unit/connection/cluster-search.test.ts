@@ -201,7 +201,7 @@ test("if no gateway can be reached, the error lists each distinct reason once", 
   await expectFailure(ask, {
     code: "no-websocket",
     message,
-    reason: expect.stringContaining("use Node.js 22"),
+    reason: expect.stringContaining("no WebSocket support"),
     suggestions: ["pass the nodes' addresses"],
   });
 });

@@ -12,7 +12,7 @@ import {
   runAdminRequest,
 } from "../../../src/connection/node-client.ts";
 import { Patience } from "../../../src/connection/patience.ts";
-import { sleep } from "../../../src/platform/deferred.ts";
+import { sleep } from "../../../src/platform/sleep.ts";
 import { restoreStubs, stub, stubTime } from "../../support/harness/stubs.ts";
 
 afterEach(restoreStubs);

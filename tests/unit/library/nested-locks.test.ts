@@ -77,10 +77,10 @@ test("a call that outlives the function that started it does not warn", async ()
   expect(warnings).toEqual([]);
 });
 
-test("an election is tracked only at first, so that it does not slow down the process for good", async () => {
+test("a nested election is noticed however long the leader has been running", async () => {
   await t.boat.elect("long", "a", async () => {
     await t.cluster.advance("11s");
     await errorOf(t.boat.elect("long", "b", patient, () => {}));
   });
-  expect(warnings).toEqual([]);
+  expect(warnings).toMatchObject([{ code: "nested-lock" }]);
 });

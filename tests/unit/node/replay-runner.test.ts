@@ -8,7 +8,6 @@ import { StartCanceled } from "../../../src/node/life-cycle.ts";
 import { createLogger } from "../../../src/node/logger.ts";
 import { processHost } from "../../../src/node/process-host.ts";
 import { runReplay } from "../../../src/node/replay-runner.ts";
-import { deferred } from "../../../src/platform/deferred.ts";
 import { FileDisk } from "../../../src/platform/disk.ts";
 import { systemClock } from "../../../src/platform/system.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
@@ -30,13 +29,13 @@ async function startReplay(givenSteps?: Steps<string>) {
     while (!isFinished) yield;
     return "replayed";
   }
-  const announced = deferred<string>();
+  const announced = Promise.withResolvers<string>();
   const lines: string[] = [];
   const info = (line: string): void => {
     lines.push(line);
     announced.resolve(line);
   };
-  const stopRequest = deferred<string>();
+  const stopRequest = Promise.withResolvers<string>();
   const result = runReplay(givenSteps ?? steps(), {
     disk,
     definition,

@@ -1,7 +1,6 @@
 /** Tests the order and the time limits of the steps of a graceful shutdown. */
 import { afterEach, expect, test } from "bun:test";
 import { stopGracefully } from "../../../src/node/stop-node.ts";
-import { deferred } from "../../../src/platform/deferred.ts";
 import * as drain from "../../../src/replica/failover/drain.ts";
 import { restoreStubs, stub, stubTime } from "../../support/harness/stubs.ts";
 
@@ -18,7 +17,7 @@ async function stop({ mode = "transfer", needsSnapshot = true, failsAt = never, 
   const record = (name: string): void => {
     steps[name] = time.now();
   };
-  const failed = deferred<never>();
+  const failed = Promise.withResolvers<never>();
   if (failsAt !== never) setTimeout(() => failed.reject("failed"), failsAt);
   const prepareStop = (): void => {
     record("prepare-stop");

@@ -1,10 +1,9 @@
 import { expect, test } from "bun:test";
-import { deferred } from "../../../src/platform/deferred.ts";
 import { openUdpSocket } from "../../../src/platform/udp-socket.ts";
 
 test("a probe reports a closed port with its address, and does not report an open port", async () => {
   const local = { host: "127.0.0.1", port: 0 };
-  const [arrived, refused] = [deferred(), deferred()];
+  const [arrived, refused] = [Promise.withResolvers(), Promise.withResolvers()];
   const refusals = [];
   const open = await openUdpSocket(local, { onDatagram: arrived.resolve });
   const closed = await openUdpSocket(local, { onDatagram() {} });
@@ -26,7 +25,7 @@ test("a probe reports a closed port with its address, and does not report an ope
 
 test("a closed port is reported again on the next probe", async () => {
   const local = { host: "127.0.0.1", port: 0 };
-  let refused = deferred();
+  let refused = Promise.withResolvers();
   const closed = await openUdpSocket(local, { onDatagram() {} });
   const prober = await openUdpSocket(local, {
     onDatagram() {},
@@ -35,7 +34,7 @@ test("a closed port is reported again on the next probe", async () => {
   closed.close();
   try {
     for (const _ of ["first probe", "second probe"]) {
-      refused = deferred();
+      refused = Promise.withResolvers();
       prober.probePort(closed.address);
       expect(await refused.promise).toEqual(closed.address);
     }

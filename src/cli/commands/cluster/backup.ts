@@ -23,8 +23,8 @@ import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatClusterId, type StoreId } from "../../../base/ids.ts";
 import { NoClusterInFolderError } from "../../../connection/cluster-search.ts";
 import { formatBackupMetrics, metricsContentType } from "../../../diagnostics/metrics.ts";
-import { sleep } from "../../../platform/deferred.ts";
 import { hostToBind } from "../../../platform/local-hosts.ts";
+import { sleep } from "../../../platform/sleep.ts";
 import {
   address,
   argument,

@@ -8,7 +8,6 @@
  */
 import { unreachable } from "../../../base/assert.ts";
 import type { StorePin } from "../../../client/stores/known-store.ts";
-import { deferred } from "../../../platform/deferred.ts";
 import { checkOptions, checkValue } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import { BoatError, closedError } from "../../errors.ts";
@@ -88,7 +87,7 @@ export class Worker {
   #pin: StorePin = {};
   readonly #stopping = new AbortController();
   readonly #ended = new AbortController();
-  readonly #stopped = deferred<void>();
+  readonly #stopped = Promise.withResolvers<void>();
   readonly #alarm: Alarm;
   readonly #due: DueJobs;
   readonly #upkeep: Upkeep;
