@@ -3,8 +3,8 @@
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { isClassDeclaration, isTypeAliasDeclaration, type Node } from "typescript/unstable/ast";
-import { API, type Project, SymbolFlags } from "typescript/unstable/async";
+import { isClassDeclaration, isTypeAliasDeclaration, type Node } from "typescript/ast";
+import { API, type Project, SymbolFlags } from "typescript/async";
 import { parseCommandLine, toggle } from "../shared/command-line.ts";
 import { root } from "../shared/programs.ts";
 import { entryPoints, writeDeclarations } from "./declarations.ts";
@@ -116,7 +116,7 @@ writeDeclarations(folder);
 const api = new API({ cwd: folder });
 for (const path of Object.values(entryPoints)) {
   const file = join(folder, `${path}.d.ts`);
-  const snapshot = await api.updateSnapshot({ openFiles: [file] });
+  const snapshot = await api.createSnapshot({ openFiles: [file] });
   const project = await snapshot.getDefaultProjectForFile(file);
   const exports = await exportsOf(project!, file);
   entries.push(...exports.flatMap(describeExport));

@@ -98,7 +98,7 @@ const peer = startApplication("Valkey", { kind: "valkey", module: bullmq.module,
 say("filling the caches");
 const filling = cache(100, 64);
 for (const { run } of [ours, peer])
-  for (let bytes = 0; bytes < 2 * cacheBytes; )
+  for (let bytes = 0; bytes < 2 * cacheBytes;)
     bytes += ((await run(filling)) * filling.valueBytes * durationMs) / 1000;
 
 const loadAverage = watchLoad();

@@ -5,7 +5,7 @@ import { temporaryFolder } from "../shared/cluster.ts";
 import { cache } from "../shared/go-programs.ts";
 import { output, say } from "../shared/programs.ts";
 
-export const bullmqPackage = "bullmq@6.9.0";
+export const bullmqPackage = "bullmq@6.9.14";
 const packages = [bullmqPackage, "ioredis@6.2.0"];
 
 /** Returns the reason why Valkey cannot be started, or null if it can. */

@@ -127,7 +127,7 @@ async function compare(addresses: readonly string[], seed: number): Promise<numb
   const last = requestCount;
   const differencesMax = flags.differences;
   let differences = 0;
-  for (let first = 1; first <= last && differences < differencesMax; ) {
+  for (let first = 1; first <= last && differences < differencesMax;) {
     const difference = await firstDifference(sessions, range(first, last), (_, index) => {
       if (index % progressPeriod === 0) print(`${index} requests`);
     });

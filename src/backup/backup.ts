@@ -324,7 +324,7 @@ export class Backup {
   ): Promise<void> {
     const { source, clock, limits } = this.#context;
     try {
-      for (let retryAt = Number.NEGATIVE_INFINITY; !this.#isEnding; ) {
+      for (let retryAt = Number.NEGATIVE_INFINITY; !this.#isEnding;) {
         const startedAt = clock.now();
         source.throwIfAborted();
         const isWanted = startedAt >= retryAt && (this.#errors.has(work) || isDue());

@@ -204,7 +204,7 @@ export class BatchWriter {
   async #send(changes: readonly KeyChange[], batch: Batch): Promise<void> {
     // A key can appear more than once in an import, and its last value must win.
     const distinct = [...new Map(changes.map((change) => [change.key, change])).values()];
-    for (let rest = distinct; rest.length > 0; ) {
+    for (let rest = distinct; rest.length > 0;) {
       const leases = rest.some(({ lease }) => lease !== undefined)
         ? await allOrFirstError(rest.map((change) => this.#leaseFor(change, batch)))
         : [];

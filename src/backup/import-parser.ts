@@ -38,8 +38,7 @@ type ForeignFormat = Exclude<ImportFormat, "rusty-boat">;
  * response. A key has `isSkipped` if it must not be imported because of its lease.
  */
 export type ImportRecord =
-  | (ExportLine & { readonly isSkipped?: true })
-  | { readonly kind: "response" };
+  (ExportLine & { readonly isSkipped?: true }) | { readonly kind: "response" };
 
 /** Record counts for the checks and warnings about an import as a whole. */
 export type ImportRemarks = Record<"etcd" | "withoutValue" | "flags", number>;

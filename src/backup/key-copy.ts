@@ -141,7 +141,7 @@ export class KeyCopy implements Disposable {
     const keys = [...this.#later.keys()].sort();
     const later = (at: number): KeyVersion => readLater(this.#later.get(keys[at]!)!).version;
     let at = 0;
-    for (let offset = 0; offset < this.#run.end; ) {
+    for (let offset = 0; offset < this.#run.end;) {
       const { version, end } = readRun(offset);
       offset = end;
       while (at < keys.length && keys[at]! < version.key) yield later(at++);

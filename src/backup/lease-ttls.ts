@@ -45,7 +45,7 @@ export class LeaseTtls implements Iterable<readonly [LeaseId, number]> {
 
   /** Returns the position of the lease in `#pairs`, or null if it is not there. */
   #find(lease: LeaseId): number | null {
-    for (let low = 0, high = this.#pairCount; low < high; ) {
+    for (let low = 0, high = this.#pairCount; low < high;) {
       const middle = (low + high) >>> 1;
       const found = this.#pairs[2 * middle]!;
       if (found === lease) return 2 * middle;

@@ -233,7 +233,7 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
         else this.#leaveOut({ kind: "lock", name, changes: [change] });
       }
     }
-    for (let rest = [...groups.values()]; rest.length > 0; ) {
+    for (let rest = [...groups.values()]; rest.length > 0;) {
       const part = rest.splice(0, batchKeysMax);
       rest = [...(await this.#write(part, origin, sorted)), ...rest];
     }

@@ -145,7 +145,7 @@ export async function loadBackup(
   let found: Found | null = null;
   /** The number of full copies, counted from the newest, whose later changes are listed. */
   let listedCopies = 1;
-  for (let attempt = 1; ; ) {
+  for (let attempt = 1; ;) {
     const catalog = await listBackup(target);
     const isPartial = catalog.omitted.files > 0;
     const moment: RestorePoint =
@@ -413,7 +413,7 @@ async function loadRevision(
     reached = full.to;
     found.timeMs = full.timeMs;
     noteRevision(full.to);
-    for (let relistedAt = 0; reached < revision; ) {
+    for (let relistedAt = 0; reached < revision;) {
       const files = changesBetween(catalog, reached, revision);
       if (files.length === 0) throw notInBackupError(`revision ${revision}`, catalog);
       try {

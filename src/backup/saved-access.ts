@@ -143,7 +143,7 @@ export class AccessReader {
 
   async #roles(): Promise<readonly SavedRole[]> {
     const names: string[] = [];
-    for (let hasMore = true; hasMore; ) {
+    for (let hasMore = true; hasMore;) {
       const page = await this.#ask({ kind: "roles", after: names.at(-1) ?? "" });
       assert(page.kind === "roles", "the answer fits the query");
       names.push(...page.items.map(({ name }) => name));

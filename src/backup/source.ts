@@ -234,7 +234,7 @@ export class BackupSource {
   }
 
   async *leasePages(): AsyncGenerator<readonly ListedLease[]> {
-    for (let after = noLease, hasMore = true; hasMore; ) {
+    for (let after = noLease, hasMore = true; hasMore;) {
       const operation = { kind: "leases", after, limit: storeLimits.listKeysMax } as const;
       const page = must(await this.read(operation, "leases-listed"), "leases can be listed");
       yield page.items;
@@ -402,7 +402,7 @@ export class BackupSource {
     const decoder = new SnapshotDecoder();
     const visit = visitSections(visitor);
     const inFlight: Promise<BackupAnswer | null>[] = [];
-    for (let offset = 0; offset < totalBytes || inFlight.length > 0; ) {
+    for (let offset = 0; offset < totalBytes || inFlight.length > 0;) {
       while (offset < totalBytes && inFlight.length < sourceLimits.chunksInFlight) {
         inFlight.push(this.#query(node, { kind: "chunk", index, offset }, this.#scaled("chunkMs")));
         offset += backupChunkBytes;
@@ -450,7 +450,7 @@ export class BackupSource {
     const kind = this.#hasSeenCaches ? "changes-without-caches" : "changes";
     const messages = new MessageFilter();
     let isEmpty = true;
-    for (let skip = 0; ; ) {
+    for (let skip = 0; ;) {
       const read = await this.#changePage({ kind, ...revisions, skip });
       if (read === null) return null;
       const { page, bytes } = read;

@@ -39,11 +39,7 @@ export const nodeEventCodes = {
 
 /** All event codes. Codes that are not in `nodeEventCodes` appear only in the node's own output. */
 export type NodeEventCode =
-  | keyof typeof nodeEventCodes
-  | "level-raised"
-  | "level-refused"
-  | "disk-has-room"
-  | WarningCode;
+  keyof typeof nodeEventCodes | "level-raised" | "level-refused" | "disk-has-room" | WarningCode;
 
 const warningCodes = [
   "client-held-back",

@@ -63,7 +63,7 @@ export class TextFileDecoder {
     const unit = decoder.encoding === "utf-8" ? 1 : 2;
     const end = bytes.length - (bytes.length % unit);
     this.#pending = Uint8Array.from(bytes.subarray(end));
-    for (let from = 0; from < end; ) {
+    for (let from = 0; from < end;) {
       const found = bytes.indexOf(lineFeed, from);
       const to = found < 0 ? end : Math.min(end, found - (found % unit) + unit);
       yield this.#decodePiece(decoder, bytes.subarray(from, to), false);

@@ -85,7 +85,7 @@ export async function surveyCluster<Answer, Report extends NodeStatusReport>(
   const findings: (Report & Finding)[] = [];
   const keyOf = ({ id, address }: NodeTarget): string => `${id}=${formatAddress(address)}`;
   const follow = async (first: readonly SurveyTarget[]): Promise<void> => {
-    for (let targets = first; targets.length > 0; ) {
+    for (let targets = first; targets.length > 0;) {
       for (const target of targets) visited.add(keyOf(target));
       findings.push(...(await askTargets(survey, targets, answers)));
       targets = findMore(findings).filter((target) => !visited.has(keyOf(target)));

@@ -43,7 +43,7 @@ export async function readPrefixSizes(
     // If the interval has no upper bound, its `to` sorts after "\xff". Requests use an empty `to`
     // for this case, so convert it.
     const range = { prefix, from, to: to.charCodeAt(0) > 0xff ? "" : to };
-    for (let after: string | null = ""; after !== null; ) {
+    for (let after: string | null = ""; after !== null;) {
       const page: SizesReply = await readSizes({ kind: "sizes", ...range, after });
       for (const item of page.items) sizes.add(item);
       after = page.continueAfter;

@@ -126,7 +126,7 @@ export function rotateLog(path: string, bytesMax: number = logBytesMax): void {
       writeFileSync(oldPath, "", { flag: "wx", mode: 0o600 });
       inheritOwner(oldPath);
       // A log from an earlier release can have any size, and copying all of it could fill the disk.
-      for (let at = Math.max(0, sizeOf(path) - 2 * bytesMax); at < sizeOf(path); ) {
+      for (let at = Math.max(0, sizeOf(path) - 2 * bytesMax); at < sizeOf(path);) {
         const bytes = readBytes(path, at, readBytesMax);
         appendFileSync(oldPath, bytes);
         at += bytes.length;

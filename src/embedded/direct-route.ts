@@ -133,7 +133,7 @@ class Link {
     const batch =
       typeof posted === "string" ? Buffer.from(posted, "latin1") : new Uint8Array(posted.buffer);
     Atomics.add(this.#receivedBytes, this.#side, batch.length);
-    for (let at = 1; at < batch.length; ) {
+    for (let at = 1; at < batch.length;) {
       const length = readU32(batch, at + 5);
       const kind = must(kindOfCode(batch[at + 4]!), "both threads are of one release");
       const body = new Uint8Array(batch.buffer, batch.byteOffset + at + headerBytes, length);

@@ -41,7 +41,7 @@ function toBatch(
 }
 
 function forEachIn(batch: Uint8Array, use: (port: number, bytes: Uint8Array) => void): void {
-  for (let at = 0; at + headerBytes <= batch.length; ) {
+  for (let at = 0; at + headerBytes <= batch.length;) {
     const end = at + headerBytes + readU32(batch, at + 2);
     use(readU16(batch, at), batch.subarray(at + headerBytes, end));
     at = end;

@@ -138,7 +138,7 @@ export function readPipe(source: number | string): Uint8Array {
   const descriptor = typeof source === "number" ? source : openSync(source, "r");
   try {
     const chunks: Uint8Array[] = [];
-    for (let size = 0; size <= pipeBytesMax; ) {
+    for (let size = 0; size <= pipeBytesMax;) {
       const chunk = readChunk(descriptor);
       if (chunk.length === 0) return Buffer.concat(chunks);
       chunks.push(chunk);

@@ -24,12 +24,10 @@ const thresholds: Variables = {
 
 /**
  * With one core or less, the compiler takes its time from the requests, and uses about 40 % of a new
- * node's CPU time. A second compiler thread only adds overhead there, and an earlier middle tier
- * shortens the warm-up. Less inlining would also shorten it, but would slow down the warm node.
+ * node's CPU time. An earlier middle tier shortens the warm-up. Less inlining would also shorten it,
+ * but would slow down the warm node.
  */
 const singleCoreOptions: Variables = {
-  BUN_JSC_minNumberOfWorklistThreads: "1",
-  BUN_JSC_maxNumberOfWorklistThreads: "1",
   BUN_JSC_thresholdForOptimizeAfterWarmUp: "100",
 };
 

@@ -4,12 +4,13 @@
  * frozen, the client would never retry a request or renew its locks.
  *
  * Most test runners replace the global functions, so it is usually enough to save the originals.
- * However, the functions may have been replaced before this module was loaded, and Bun changes the
- * behavior of the originals themselves. In these two cases the timers use `Atomics.waitAsync`,
- * which no test runner fakes. The clock then advances by counting the completed waits.
+ * However, the functions may have been replaced before this module was loaded, and Bun freezes even a
+ * saved `performance.now`. In these two cases the timers use `Atomics.waitAsync`, which no test
+ * runner fakes. The clock then advances by counting the completed waits.
  */
 
 const clockStepMs = 10;
+const freezesSavedClock = "Bun" in globalThis;
 
 /**
  * Detects a fake timer function by the properties that Jest, Vitest, Sinon and Bun add to it, or by
@@ -98,7 +99,7 @@ export class RealTime {
 
   #isFaked(): boolean {
     if (this.#timers.wereFake && !isFake(setTimeout)) this.#timers = globalTimers();
-    return this.#timers.wereFake || "clock" in this.#timers.setTimeout;
+    return this.#timers.wereFake || (freezesSavedClock && "clock" in setTimeout);
   }
 
   #countTime(): void {

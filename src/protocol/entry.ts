@@ -269,7 +269,7 @@ function writeMemberInfo(
 function readMemberInfo(bytes: Uint8Array, offset: number, end: number): MemberInfo[] | null {
   const members: MemberInfo[] = [];
   let previousId = 0;
-  for (let at = offset; at < end; ) {
+  for (let at = offset; at < end;) {
     if (at + memberHeaderBytes > end) return null;
     const id = readU16(bytes, at);
     const next = at + memberHeaderBytes + bytes[at + 10]!;

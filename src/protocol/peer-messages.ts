@@ -311,7 +311,7 @@ function decodeEntries(
 ): readonly Entry[] | null {
   const entries: Entry[] = [];
   let last = previous;
-  for (let at = begin; at < encoded.length; ) {
+  for (let at = begin; at < encoded.length;) {
     const entry = readEntry(encoded, at, encoded.length, sliceForKeeping);
     if (entry === null) return null;
     if (last !== null && (entry.index !== last.index + 1 || entry.term < last.term)) return null;

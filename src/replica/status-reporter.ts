@@ -27,13 +27,7 @@ type OtherRow = "isLevelSettled" | "replyBytesMax" | "missing";
 
 /** The rows that both the short and the full status get from the replica. */
 type SharedRow =
-  | "id"
-  | "addresses"
-  | "unheard"
-  | "release"
-  | "supportedLevel"
-  | "level"
-  | "slowdown";
+  "id" | "addresses" | "unheard" | "release" | "supportedLevel" | "level" | "slowdown";
 
 /** Requires a value for every other row, so that the compiler reports a new row here. */
 type FullValues = StatusValues<Exclude<keyof StatusFields, keyof MachineStatus | OtherRow>>;

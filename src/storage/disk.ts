@@ -105,18 +105,12 @@ export type SyncCompleted = {
  * marked the unwritten pages as clean, so a second sync could succeed without writing them.
  */
 export type SyncOutcome =
-  | { readonly kind: "durable" }
-  | { readonly kind: "failed"; readonly error: DiskError };
+  { readonly kind: "durable" } | { readonly kind: "failed"; readonly error: DiskError };
 
 export const syncSucceeded: SyncOutcome = { kind: "durable" };
 
 export type DiskErrorCode =
-  | "disk-full"
-  | "missing"
-  | "exists"
-  | "permission"
-  | "too-many-files"
-  | "io";
+  "disk-full" | "missing" | "exists" | "permission" | "too-many-files" | "io";
 
 export type DiskOperation = Exclude<keyof Disk, "folder">;
 

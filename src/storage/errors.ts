@@ -164,11 +164,7 @@ export const unrecoverableJournalError = (
 
 /** The reason why a damaged journal cannot be repaired from other nodes. */
 export type UnrecoverableReason =
-  | "identity-lost"
-  | "end-lost"
-  | "inconsistent"
-  | "incompatible"
-  | "other-identity";
+  "identity-lost" | "end-lost" | "inconsistent" | "incompatible" | "other-identity";
 
 /** The operator-facing message for each `UnrecoverableReason`. */
 export const unrecoverableReasons: Readonly<Record<UnrecoverableReason, string>> = {

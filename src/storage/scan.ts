@@ -48,10 +48,7 @@ type ProblemDetails =
   | { readonly kind: "segment-order"; readonly reason: SegmentOrderProblem };
 
 export type SegmentOrderProblem =
-  | "segment-missing"
-  | "other-identity"
-  | "chain-broken"
-  | "header-mismatch";
+  "segment-missing" | "other-identity" | "chain-broken" | "header-mismatch";
 
 /** An unreadable byte range in a file. `bytes` is 0 if the length is unknown. */
 export type DamagedRange = {

@@ -515,7 +515,7 @@ function readVersions(
   const data = new DataView(block.buffer, block.byteOffset, block.length);
   const view = createView();
   view.bytes = block;
-  for (let at = 0; at < block.length; ) {
+  for (let at = 0; at < block.length;) {
     const restAt = at + versionHeaderBytes;
     if (restAt > block.length) return false;
     const hasExtension = data.getUint16(at, true) === 0;

@@ -127,7 +127,7 @@ test("indirect_commit_stale_leader: entries from an old term are committed along
   stage.elect(1, [3]);
   expect(Number(stage.state(1).term)).toBe(3);
   const commits: number[] = [];
-  for (let held = 1; held < 4; ) {
+  for (let held = 1; held < 4;) {
     if (stage.packets({ from: 1, to: 3, name: "append?" }).length === 0) stage.beat(1);
     stage.exchange([1, 3], ["append?"]);
     held = stage.terms(3).length;

@@ -32,7 +32,7 @@ function start({ seed = 1, servers = 3, reportsClosedPorts = true, before = () =
   /** Writes back to back for `ms`, and returns the highest latency. */
   const longestWrite = (ms: number): number => {
     let longest = 0;
-    for (const end = cluster.clock.now() + ms; cluster.clock.now() < end; )
+    for (const end = cluster.clock.now() + ms; cluster.clock.now() < end;)
       longest = Math.max(longest, write());
     return longest;
   };

@@ -53,7 +53,7 @@ export function play(how: Play): KvLoad {
 
 function playRound(lab: Lab, load: KvLoad, how: Play): void {
   if (how.partitions === undefined) return load.run(roundMs);
-  for (let passed = 0; passed < roundMs * 2; ) {
+  for (let passed = 0; passed < roundMs * 2;) {
     lab.partitionAtRandom();
     const ms = electionMsMax + lab.random.below(200);
     load.run(ms);

@@ -14,7 +14,7 @@ export function startBucket(
 
   function indexAfter(name: string): number {
     let low = 0;
-    for (let high = names.length; low < high; ) {
+    for (let high = names.length; low < high;) {
       const middle = (low + high) >>> 1;
       if (names[middle]! <= name) low = middle + 1;
       else high = middle;

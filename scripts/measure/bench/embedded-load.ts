@@ -52,7 +52,7 @@ async function run(callers: number, call: Call): Promise<CallFigures> {
   const [start, before] = [performance.now(), process.cpuUsage()];
   const waitsBefore = process.resourceUsage().voluntaryContextSwitches;
   const caller = async (): Promise<void> => {
-    for (let began = performance.now(); began < start + turnMs; ) {
+    for (let began = performance.now(); began < start + turnMs;) {
       await call();
       const ended = performance.now();
       latencies.push(ended - began);

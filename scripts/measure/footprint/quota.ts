@@ -375,7 +375,7 @@ class Run {
     const fullCopies = (): string[] =>
       readdirSync(folder).filter((name) => name.endsWith(".full.age"));
     for (const name of fullCopies()) rmSync(join(folder, name));
-    for (const endAt = performance.now() + callOptions.timeoutMs; fullCopies().length === 0; ) {
+    for (const endAt = performance.now() + callOptions.timeoutMs; fullCopies().length === 0;) {
       if (performance.now() > endAt) throw new Error("the backup has not written a full copy");
       await Bun.sleep(300);
     }

@@ -61,7 +61,7 @@ function storeRows(keys: number): readonly Row[] {
   const machine = new StoreMachine(expiring.store);
   const time = millis(2000);
   const turnsMs: number[] = [];
-  for (let { index } = expiring; machine.store.keys.size > 0; ) {
+  for (let { index } = expiring; machine.store.keys.size > 0;) {
     const startedAt = performance.now();
     if (machine.pacing.hasWork) machine.pacing.advance();
     else machine.apply(machine.timer.command(time), { index: logIndex(++index), time }, null);

@@ -66,7 +66,7 @@ export const reloadRows: readonly Row[] = [
     check: restarts("--test --watch", "a.test.js", countingTest),
   },
   {
-    ...{ name: "tsx watch", runtime: "node", packages: ["tsx@4.23.16"] },
+    ...{ name: "tsx watch", runtime: "node", packages: ["tsx@4.23.18"] },
     check: restarts("node_modules/.bin/tsx watch", "main.ts"),
   },
   {

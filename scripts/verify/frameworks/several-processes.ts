@@ -240,7 +240,7 @@ export const processRows: readonly Row[] = [
     },
   },
   {
-    ...{ name: "PM2 in cluster mode, with a reload", runtime: "node", packages: ["pm2@7.0.4"] },
+    ...{ name: "PM2 in cluster mode, with a reload", runtime: "node", packages: ["pm2@7.1.5"] },
     async check(project) {
       const notes = new Notes(project);
       const pm2 = (line: string) =>
@@ -259,7 +259,7 @@ export const processRows: readonly Row[] = [
   {
     name: "PM2 with 100,000 waiting jobs, reloaded ten times under load",
     runtime: "node",
-    packages: ["pm2@7.0.4"],
+    packages: ["pm2@7.1.5"],
     check: reloadWithBacklog,
   },
 ];

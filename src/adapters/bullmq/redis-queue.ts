@@ -198,7 +198,7 @@ export class RedisQueue {
   }
 
   async *#read<Item>(kind: string, ids: readonly string[]): AsyncGenerator<[string, Item][]> {
-    for (let at = 0; at < ids.length; ) {
+    for (let at = 0; at < ids.length;) {
       const args = [kind, `${batchLimits.bytes}`, ...ids.slice(at, at + batchLimits.items)];
       const batch = await this.run<[string, Item][]>("read", args);
       at += batch.length;

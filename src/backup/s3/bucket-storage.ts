@@ -99,7 +99,7 @@ export class BucketStorage implements Storage {
 
   async *#pages(range: Record<string, string>, attempts: Attempts): AsyncGenerator<ListingPage> {
     const first = { "list-type": "2", delimiter: "/", prefix: this.#requests.bucket.prefix };
-    for (let query: Record<string, string> = { ...first, ...range }; ; ) {
+    for (let query: Record<string, string> = { ...first, ...range }; ;) {
       const page = await this.#requests.send({ method: "GET", query }, attempts, parseListing);
       yield page;
       if (page.next === null) return;
@@ -218,7 +218,7 @@ async function* equalParts(
   part: GrowingBuffer,
 ): AsyncGenerator<Uint8Array, undefined> {
   for await (const block of blocks) {
-    for (let at = 0; at < block.length; ) {
+    for (let at = 0; at < block.length;) {
       const piece = block.subarray(at, at + partBytes - part.length);
       part.append(piece);
       at += piece.length;
@@ -253,7 +253,7 @@ function parseListing({ body }: S3Response): ListingPage {
  */
 function* parseObjects(body: Buffer): Generator<readonly StoredFile[]> {
   const files: StoredFile[] = [];
-  for (let end = 0; ; ) {
+  for (let end = 0; ;) {
     const start = body.indexOf("<Contents>", end);
     end = start < 0 ? -1 : body.indexOf("</Contents>", start);
     if (end < 0) break;

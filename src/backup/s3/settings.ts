@@ -12,10 +12,7 @@ export type Source = "S3_" | "AWS_";
 export type Setting = { readonly name: string; readonly value: string };
 
 type CredentialName =
-  | "ACCESS_KEY_ID"
-  | "SECRET_ACCESS_KEY"
-  | "SESSION_TOKEN"
-  | "CREDENTIAL_PROCESS";
+  "ACCESS_KEY_ID" | "SECRET_ACCESS_KEY" | "SESSION_TOKEN" | "CREDENTIAL_PROCESS";
 
 const awsEndpointNames = ["AWS_ENDPOINT", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"] as const;
 

@@ -92,7 +92,7 @@ function splitWords(line: string): PromptLine {
   const budget: SearchBudget = { characters: 100_000 + 4 * line.length };
   const words: string[] = [];
   const hashWords: string[] = [];
-  for (let at = 0; at < line.length; ) {
+  for (let at = 0; at < line.length;) {
     if (/\s/.test(line.charAt(at))) {
       at++;
       continue;

@@ -77,7 +77,7 @@ export class Frames {
   }
 
   #receive(bytes: Uint8Array): void {
-    for (let at = 0; at < bytes.length && !this.#socket.destroyed; ) {
+    for (let at = 0; at < bytes.length && !this.#socket.destroyed;) {
       const count = Math.min(bytes.length - at, this.#part.length - this.#filled);
       this.#part.set(bytes.subarray(at, at + count), this.#filled);
       at += count;

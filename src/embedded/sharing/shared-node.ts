@@ -178,7 +178,7 @@ export class SharedNode implements RunningNode {
   async #attach(): Promise<Role> {
     const { signal } = this.#stopping;
     try {
-      for (let pauseMs = 0; ; ) {
+      for (let pauseMs = 0; ;) {
         throwIfAborted(signal);
         this.#role =
           this.#own === null ? await this.#hold() : await this.#visitOrTakeOver(this.#own);

@@ -31,7 +31,7 @@ export class JsonValueReader {
    * chunk.
    */
   *read(chunk: Uint8Array): Generator<unknown> {
-    for (let from = 0; from < chunk.length; ) {
+    for (let from = 0; from < chunk.length;) {
       const end = this.#findEnd(chunk, from);
       const part = chunk.subarray(from, end ?? chunk.length);
       this.#parts.push(part);

@@ -141,7 +141,7 @@ async function* sweepPages(
   // job before its state changes again.
   const passes = action === "delete" && states.length > 1 ? [...states, ...states] : states;
   for (const state of passes)
-    for (let after: string | null = ""; after !== null; ) {
+    for (let after: string | null = ""; after !== null;) {
       const reply = await root.sweepQueue({ ...fields, state, after, untilRevision }, options);
       untilRevision ??= reply.revision;
       after = reply.continueAfter;

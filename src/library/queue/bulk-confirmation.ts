@@ -34,7 +34,7 @@ export async function confirmChange(
   };
   // An older job can still enter the state, for example when its delay ends, so count again after
   // each question.
-  for (let accepted = acceptedCount; ; ) {
+  for (let accepted = acceptedCount; ;) {
     const count = await countSelected(root, keys, change());
     if (count === 0) return null;
     if (count <= accepted) return change();

@@ -121,7 +121,7 @@ export async function listJobs(
     const sources = await sourcesOf(reader, { state, now });
     const isReversed = state === "failed" || state === "completed";
     const jobs: JobInfo[] = [];
-    for (let position = after; ; ) {
+    for (let position = after; ;) {
       const wanted = group === undefined ? limit - jobs.length : searchedPageJobs;
       const page = await mergedPage(reader, sources, {
         after: position,

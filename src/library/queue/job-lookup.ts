@@ -229,7 +229,7 @@ class Search {
   async #searchEarlierScale(): Promise<StoredJob | null> {
     const { waiting: prefix } = this.#keys;
     const to = prefix + formatDue(realTimeMin);
-    for (let from = ""; ; ) {
+    for (let from = ""; ;) {
       const page = await this.#boat.list(
         { prefix, from, to },
         { ...this.#options, limit: searchedPageKeys },

@@ -119,7 +119,7 @@ class JobWait {
   async untilEnd(first: Found): Promise<End> {
     const retries = new Retries(this.#host.clock);
     try {
-      for (let found = first; ; ) {
+      for (let found = first; ;) {
         const end = await this.#watchFrom(found);
         if (end !== "compacted") return end;
         const delayMs = retries.onFailure();

@@ -32,8 +32,7 @@ export type AsJson<Value> = Value extends object
  * `AsJson<Value>`, `add` also accepts the original `Value`.
  */
 export type JobInput<Data> =
-  | Data
-  | (Data extends unknown ? NonNullable<Data[keyof Data & typeof source]> : never);
+  Data | (Data extends unknown ? NonNullable<Data[keyof Data & typeof source]> : never);
 
 /**
  * The types that a handler may return besides `Result`. The check is lenient: a return type is

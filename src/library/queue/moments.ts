@@ -38,7 +38,7 @@ export async function realignDelayedJobs(
   if (mark !== null && isNear(shiftedMs, Number(mark.text()))) return Number(mark.text());
   let isLong = false;
   for (const range of queuedRanges(keys, { ...time, cluster: 0 }).delayed) {
-    for (let from = range.from, hasMore = true; hasMore; ) {
+    for (let from = range.from, hasMore = true; hasMore;) {
       const page = await root.list({ ...range, from }, { limit: pageJobsMax });
       // The client batches these concurrent transactions, so they share a commit.
       await Promise.all(page.map((entry) => moveJob(root, keys, entry, time)));

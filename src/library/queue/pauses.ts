@@ -88,7 +88,7 @@ async function extendPause(
   // The end is fixed now. If many handlers ask for the same pause at once, the first write then
   // satisfies all of them.
   const endsAt = unixMs + ttlMs;
-  for (let attempts = 0; entry === null || (entry.expiresAt ?? endsAt) < endsAt; ) {
+  for (let attempts = 0; entry === null || (entry.expiresAt ?? endsAt) < endsAt;) {
     const isUnchanged = { key, revision: entry?.revision ?? 0 };
     if ((await root.txn({ if: [isUnchanged], do: steps }, limits)).succeeded) return;
     const earlierEnd = entry?.expiresAt ?? 0;

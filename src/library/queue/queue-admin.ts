@@ -84,7 +84,7 @@ export async function queueNames(
 ): Promise<string[]> {
   checkOptions(options, callOptions, "queues");
   const names = new Set<string>();
-  for (let from = ""; ; ) {
+  for (let from = ""; ;) {
     const range = { prefix: queuesPrefix + prefix, from };
     const page = await boat.list(range, { ...options, keysOnly: true, limit: 200 });
     const found = page.map(({ key }) => parseQueueKey(key)?.queue);

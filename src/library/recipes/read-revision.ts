@@ -66,7 +66,7 @@ export class ReadRevision {
    * to its read set without waiting for anything else, so that the next move validates it.
    */
   async atOneRevision<Result>(read: () => Promise<Result>): Promise<Result> {
-    for (let ownMoves = 0; ; ) {
+    for (let ownMoves = 0; ;) {
       const moves = this.#moves;
       try {
         const result = await read();

@@ -14,8 +14,7 @@ export type SchemaIssue = {
 
 /** The result of validating a value: either the parsed value or a list of issues. */
 export type SchemaResult<T> =
-  | { readonly value: T; readonly issues?: undefined }
-  | { readonly issues: readonly SchemaIssue[] };
+  { readonly value: T; readonly issues?: undefined } | { readonly issues: readonly SchemaIssue[] };
 
 /** The part of a Standard Schema that the library uses. */
 export type StandardSchema<T> = {

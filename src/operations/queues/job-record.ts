@@ -39,7 +39,7 @@ function skipString(bytes: Uint8Array, start: number): number {
  */
 function skipValue(bytes: Uint8Array, start: number): number {
   let at = start;
-  for (let depth = 0; at < bytes.length; ) {
+  for (let depth = 0; at < bytes.length;) {
     const byte = bytes[at];
     if (depth === 0 && (byte === comma || byte === closeBrace)) break;
     if (byte === openBrace || byte === openBracket) depth += 1;
@@ -87,7 +87,7 @@ function parseString(json: string): string | undefined {
 /** Returns the leading string elements of a JSON array, as binary strings. */
 export function parseStrings(bytes: Uint8Array): string[] {
   const strings: string[] = [];
-  for (let at = 1; bytes[at] === quote; ) {
+  for (let at = 1; bytes[at] === quote;) {
     const end = Math.min(skipString(bytes, at), bytes.length);
     strings.push(parseString(toBinaryString(bytes, at, end)) ?? "");
     at = end + 1;

@@ -66,7 +66,7 @@ function alignLines(a: readonly string[], b: readonly string[]): readonly Line[]
       lengths[i * width + j] =
         a[i] === b[j] ? common(i + 1, j + 1) + 1 : Math.max(common(i + 1, j), common(i, j + 1));
   const lines: Line[] = [];
-  for (let i = 0, j = 0; i < a.length || j < b.length; ) {
+  for (let i = 0, j = 0; i < a.length || j < b.length;) {
     if (a[i] === b[j]) {
       lines.push({ kind: "same", text: a[i++]! });
       j += 1;

@@ -101,7 +101,7 @@ export class RangeSizes {
   #segmentOf(key: ByteRange): Segment {
     const segments = this.#segments;
     let low = 0;
-    for (let high = segments.length - 1; low < high; ) {
+    for (let high = segments.length - 1; low < high;) {
       const middle = (low + high + 1) >>> 1;
       if (isAtLeast(key, segments[middle]!.from)) low = middle;
       else high = middle - 1;
@@ -215,7 +215,7 @@ export class RangeSizes {
   /** Returns the index of the segment that contains the key. */
   #find(key: string): number {
     let low = 0;
-    for (let high = this.#segments.length - 1; low < high; ) {
+    for (let high = this.#segments.length - 1; low < high;) {
       const middle = (low + high + 1) >>> 1;
       if (key >= this.#segments[middle]!.from) low = middle;
       else high = middle - 1;

@@ -33,7 +33,7 @@ export class Slices {
   }
 
   advance(): void {
-    for (let left = this.#keysMax; left > 0 && this.hasWork; ) {
+    for (let left = this.#keysMax; left > 0 && this.hasWork;) {
       const { count, change } = this.#queue[0]!;
       for (; this.#next < count && left > 0; left--) change(this.#next++);
       if (this.#next < count) return;

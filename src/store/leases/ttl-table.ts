@@ -235,7 +235,7 @@ export class TtlTable {
    * iteration.
    */
   *keysOf(lease: LeaseId): Generator<string, undefined> {
-    for (let hash = noKey; this.#seek(lease, hash + 1) && this.#cell(atLease) === lease; ) {
+    for (let hash = noKey; this.#seek(lease, hash + 1) && this.#cell(atLease) === lease;) {
       hash = this.#cell(atHash);
       yield* this.#keys.keysWith(hash, lease);
     }
@@ -324,7 +324,7 @@ export class TtlTable {
     this.#blockAt = low;
     const { rows, count } = blocks[low]!;
     low = 0;
-    for (let high = count - 1; low < high; ) {
+    for (let high = count - 1; low < high;) {
       const middle = (low + high) >>> 1;
       if (isLess(rows, middle, lease, hash)) low = middle + 1;
       else high = middle;

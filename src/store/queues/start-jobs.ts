@@ -259,7 +259,7 @@ function* inRoundRobinOrder(
   const turnPrefix = `${formatDue(laterTime(now))}-${formatDue(view.writeRevision)}-`;
   let { suspectsMax: suspectRoom = 0 } = step;
   let passedSuspects = 0;
-  for (let count = 0; ; ) {
+  for (let count = 0; ;) {
     const last = visited.at(-1);
     const isStored = first !== undefined && (last === undefined || first.order < last.order);
     const contender = isStored ? first : visited.pop();

@@ -105,7 +105,7 @@ export class ChangeLog {
       yield { revision, keys: changes.map(({ key }) => key) };
     }
     const { table } = this;
-    for (let at = table.findChange(previousRevision(from)); at < table.changesEnd; ) {
+    for (let at = table.findChange(previousRevision(from)); at < table.changesEnd;) {
       const revision = table.revisionAt(at);
       const keys: string[] = [];
       for (; at < table.changesEnd && table.revisionAt(at) === revision; at++)

@@ -250,7 +250,7 @@ const example: ValueOf<typeof steps>[] = [
 
 test("no acknowledged write disappears from a data folder", async () => {
   const sequences = fc.array(steps, { minLength: 10, maxLength: 14 });
-  const property = fc.asyncProperty(fc.boolean(), sequences, async (isInstalled, sequence) => {
+  const property = fc.property(fc.boolean(), sequences, async (isInstalled, sequence) => {
     await using machine = new Machine();
     if (isInstalled) await machine.open(application);
     for (const step of sequence) await machine.run(step);

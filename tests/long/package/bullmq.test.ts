@@ -4,7 +4,7 @@
  * `BULLMQ_TEST_JOBS=50000` runs the test of a busy system at full size.
  */
 import { describe, expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { moveQueue } from "../../../src/adapters/bullmq.ts";
 import { connect } from "../../../src/index.ts";
 import { lacksProgram } from "../../support/harness/skip.ts";
@@ -72,7 +72,7 @@ describe.skipIf(isSkipped).each(versions)(
         opts: options,
       });
       const seed = Number(process.env["PROPERTY_SEED"] ?? 1);
-      const jobs = fc.sample(anyJob, { seed, numRuns: 60 }).map((job, at) => ({
+      const jobs = (await fc.sample(anyJob, { seed, numRuns: 60 })).map((job, at) => ({
         ...job,
         opts: {
           timestamp: Date.UTC(2024, 0) + at,

@@ -31,12 +31,12 @@ const install = (name: string, program = name.replace(/@.*/, "")): string | null
 
 writeFileSync(join(folder, "package.json"), '{ "type": "module" }');
 const node = lacksProgram("node") ? null : Bun.which("node");
-const vitest = node === null ? null : install("vitest@4.1.12");
+const vitest = node === null ? null : install("vitest@5.1.2");
 const jest = node === null ? null : install("jest@30.5.2");
 const esbuild = node === null ? null : install("esbuild@0.28.2");
 const publint = node === null ? null : install("publint@0.3.25");
-const attw = node === null ? null : install("@arethetypeswrong/cli@0.18.5", "attw");
-const deno = install("deno@2.9.6");
+const attw = node === null ? null : install("@arethetypeswrong/cli@0.18.6", "attw");
+const deno = install("deno@2.9.10");
 
 async function run(command: readonly string[], env: Record<string, string> = {}): Promise<string> {
   const options = {

@@ -2,7 +2,8 @@
  * Random mutations of bytes and text, and the random-choice helpers that all input generators
  * share.
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
+import { xorshift128plus } from "pure-rand/generator/xorshift128plus";
 import { concat } from "../../../src/base/bytes.ts";
 import type { Random } from "../../../src/base/random.ts";
 import { randomBytes } from "../../../src/simulator/distributions.ts";
@@ -24,8 +25,11 @@ export const anyOf = <Value>(random: Random, ...choices: readonly (() => Value)[
 export const anySize = (random: Random, max: number): number =>
   Math.round(max ** (random.below(1001) / 1000));
 
+/** fast-check prefers small and extreme values in one of this many choices. */
+const edgeCaseOdds = 2;
+
 export const sampleOf = <Value>(random: Random, arbitrary: fc.Arbitrary<Value>): Value =>
-  fc.sample(arbitrary, { seed: random.below(2 ** 31), numRuns: 1 })[0]!;
+  arbitrary.generate(new fc.Random(xorshift128plus(random.below(2 ** 31))), edgeCaseOdds).value;
 
 /**
  * Returns a power of two at which a numeric type or size limit typically ends, or a number that is

@@ -94,7 +94,7 @@ export function heldObjects(content: object, isSkipped: (path: string) => boolea
   const held = new Map<string, number>();
   const [rootId] = [...classes].find(([, name]) => name === root.constructor.name)!;
   const visited = new Set<number>();
-  for (let level = [{ id: rootId, path: "" }]; level.length > 0; ) {
+  for (let level = [{ id: rootId, path: "" }]; level.length > 0;) {
     const next: typeof level = [];
     // Sort by path, so that an object with several references is always counted under the same
     // path.

@@ -97,7 +97,7 @@ export class LaggingCluster {
   /** Writes at the given share of the link's bandwidth until `isDone` returns true. */
   writeUntil(share: number, isDone: () => boolean, ms = 30_000): void {
     const { clock } = this.cluster;
-    for (const end = clock.now() + ms; !isDone(); ) {
+    for (const end = clock.now() + ms; !isDone();) {
       expect(clock.now()).toBeLessThan(end);
       this.#submit();
       clock.advance(Math.round(value.length / (share * this.#linkBytesPerMs)));

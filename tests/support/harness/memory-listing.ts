@@ -11,7 +11,7 @@ export function memoryListing(
     [...(await reach())].map(([name, { length }]) => ({ name, bytes: length }));
   return {
     async list(_, collector = collectFiles(() => true)) {
-      for (const files = await listAll(); files.length > 0; )
+      for (const files = await listAll(); files.length > 0;)
         await collector.add(files.splice(0, 10));
       return collector.finish();
     },

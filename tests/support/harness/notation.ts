@@ -63,7 +63,7 @@ function formatLog(terms: readonly number[], commit: number): string {
  */
 export function formatTerms(terms: readonly number[]): string {
   const words: string[] = [];
-  for (let at = 0; at < terms.length; ) {
+  for (let at = 0; at < terms.length;) {
     let end = at;
     while (end < terms.length && terms[end] === terms[at]) end += 1;
     if (end - at > 6) words.push(`${terms[at]}x${end - at}`);

@@ -4,7 +4,8 @@
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { API, SignatureKind, SymbolFlags, type Type } from "typescript/unstable/async";
+import { API, SignatureKind, SymbolFlags, type Type } from "typescript/async";
+import { createFileSystemLayer } from "typescript/fs";
 import { type LineResult, objectsIn } from "./command-lines.ts";
 import { runProgram } from "./real-cluster.ts";
 
@@ -123,10 +124,10 @@ export async function listPackage(folder: string): Promise<string[]> {
   const config = join(folder, "tsconfig.surface.json");
   const compilerOptions = { strict: true, module: "preserve", target: "esnext", types: [] };
   const configText = JSON.stringify({ compilerOptions, files: [...files.values()] });
-  const fs = { readFile: (path: string) => (path === config ? configText : undefined) };
-  const api = new API({ cwd: folder, fs });
+  const fileSystem = createFileSystemLayer([[config, configText]]);
+  const api = new API({ cwd: folder });
   try {
-    const snapshot = await api.updateSnapshot({ openProjects: [config] });
+    const snapshot = await api.createSnapshot({ openProjects: [config], fileSystem });
     const { checker, program } = snapshot.getProjects()[0]!;
     const exported: {
       name: string;

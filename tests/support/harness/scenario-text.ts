@@ -18,7 +18,7 @@ export function parseScenario(text: string): Block[] {
   const blocks: Block[] = [];
   const lines = text.split("\n");
   let comments = "";
-  for (let at = 0; at < lines.length; ) {
+  for (let at = 0; at < lines.length;) {
     const line = lines[at]!;
     if (line === "" || line.startsWith("#")) {
       comments += at < lines.length - 1 ? `${line}\n` : line;

@@ -11,8 +11,7 @@ type Adapter = Bun.Subprocess<"pipe", "pipe", "pipe">;
 
 /** The response body, or `silence` if no response arrived in time. */
 export type Answer =
-  | { readonly kind: "answer"; readonly body: JsonObject }
-  | { readonly kind: "silence" };
+  { readonly kind: "answer"; readonly body: JsonObject } | { readonly kind: "silence" };
 
 export type NetworkOptions = {
   readonly nodes: number;

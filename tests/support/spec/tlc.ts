@@ -27,8 +27,7 @@ const jar = {
 
 /** Whether TLC can run, with the reason if it cannot. */
 export type TlcAvailability =
-  | { readonly kind: "available" }
-  | { readonly kind: "unavailable"; readonly reason: string };
+  { readonly kind: "available" } | { readonly kind: "unavailable"; readonly reason: string };
 
 export async function prepareTlc(): Promise<TlcAvailability> {
   if (Bun.which("java") === null) return { kind: "unavailable", reason: "Java is not installed" };

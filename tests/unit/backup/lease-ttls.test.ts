@@ -1,11 +1,11 @@
 /** Compares `LeaseTtls` with a `Map`. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { LeaseTtls } from "../../../src/backup/lease-ttls.ts";
 
-test("leases in any order, and repeated leases, behave as in a Map [slow]", () => {
+test("leases in any order, and repeated leases, behave as in a Map [slow]", async () => {
   const pairs = fc.array(fc.tuple(fc.nat(60), fc.nat()), { size: "large" });
-  fc.assert(
+  await fc.assert(
     fc.property(pairs, pairs, (sorted, others) => {
       const [ttls, model] = [new LeaseTtls(), new Map()];
       for (const [id, ttlMs] of [...sorted.sort(([a], [b]) => a - b), ...others])

@@ -113,7 +113,7 @@ test.each(sampled(range(1, 6), 5))(
     const { full, changes, load, expected, target, files } = compose((at) => history[at]!);
     const fulls = [3, 5 + random.below(15)];
     for (const at of fulls) full(at, { leadMs: 40 });
-    for (let from = 2; from <= 24; ) {
+    for (let from = 2; from <= 24;) {
       const to = Math.min(24, from + random.below(7));
       const first = Math.max(2, from - random.below(3));
       const ends = range(first, to).filter((end) => end === to || random.below(2) === 0);

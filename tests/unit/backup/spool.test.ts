@@ -11,9 +11,9 @@ afterEach(() => {
   process.env["TMPDIR"] = TMPDIR;
 });
 
-test("every part can be read back, in any order and with any buffer size", () => {
+test("every part can be read back, in any order and with any buffer size", async () => {
   const parts = fc.array(fc.uint8Array({ maxLength: 20 }), { maxLength: 12 });
-  fc.assert(
+  await fc.assert(
     fc.property(
       parts,
       fc.nat(30),

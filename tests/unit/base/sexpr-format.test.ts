@@ -90,8 +90,8 @@ test("symbol() rejects a name that would not parse back as a symbol", () => {
   }
 });
 
-test("any value survives a round trip through formatting and parsing", () => {
-  fc.assert(
+test("any value survives a round trip through formatting and parsing", async () => {
+  await fc.assert(
     fc.property(anySexp, (value) => {
       const text = formatSexp(value);
       expect(text).not.toInclude("\n");

@@ -102,7 +102,7 @@ test("the nesting depth of lists is limited", () => {
   expect(errorOf("(".repeat(1_000_000)).kind).toBe("malformed");
 });
 
-test("any input is either parsed or rejected with a valid position", () => {
+test("any input is either parsed or rejected with a valid position", async () => {
   const letter = fc.constantFrom(
     "(",
     ")",
@@ -119,7 +119,7 @@ test("any input is either parsed or rejected with a valid position", () => {
     "-",
     "'",
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.string({ unit: letter, maxLength: 30 }), (text) => {
       try {
         const value = parseSexp(text);

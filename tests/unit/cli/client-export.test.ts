@@ -35,15 +35,15 @@ const contents = (cluster: FakeCluster): string =>
     .sort()
     .join(" ");
 
-test("an export line is parsed back into the same key and value", () => {
+test("an export line is parsed back into the same key and value", async () => {
   const bytes = fc.uint8Array({ maxLength: 30 }).map((one) => new Uint8Array(one));
-  fc.assert(
+  await fc.assert(
     fc.property(bytes, bytes, (key, value) => {
       const item = { ...keyVersion("", 1, ""), key: toBinaryString(key), value };
       expect(parseExportLine(formatKeyLine(item))).toEqual({ kind: "key", key: item.key, value });
     }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.string({ unit: "grapheme" }), (text) => {
       const item = keyVersion("k", 1, text);
       expect(formatKeyLine(item)).not.toContain("\n");

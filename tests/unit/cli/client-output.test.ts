@@ -363,14 +363,16 @@ describe("ls", () => {
     expect((await client(["get", '#x"61f"'], { cluster })).stderr).toContain("error[bad-value]");
   });
 
-  test("every formatted key is parsed back into the same key", () => {
+  test("every formatted key is parsed back into the same key", async () => {
     const key = fc
       .uint8Array({ minLength: 1, maxLength: 20 })
       .map((bytes) => toBinaryString(bytes));
     const text = fc
       .string({ unit: "binary", minLength: 1 })
       .map((one) => toBinaryString(encodeUtf8(one)));
-    fc.assert(fc.property(fc.oneof(key, text), (one) => keyType.parse(formatKey(one)) === one));
+    await fc.assert(
+      fc.property(fc.oneof(key, text), (one) => keyType.parse(formatKey(one)) === one),
+    );
   });
 });
 

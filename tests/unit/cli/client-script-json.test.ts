@@ -9,9 +9,9 @@ const wordsOf = (text: string): readonly string[] | string => {
   return line.kind === "words" ? line.words : line.kind;
 };
 
-test("any JSON object or array is parsed as a single word, exactly as typed", () => {
+test("any JSON object or array is parsed as a single word, exactly as typed", async () => {
   const value = fc.oneof(fc.array(fc.jsonValue()), fc.dictionary(fc.string(), fc.jsonValue()));
-  fc.assert(
+  await fc.assert(
     fc.property(value, fc.constantFrom(0, 2), (data, indent) => {
       const json = JSON.stringify(data, null, indent);
       expect(wordsOf(`cas k ${json} ${json} --json`)).toEqual(["cas", "k", json, json, "--json"]);

@@ -131,7 +131,7 @@ export class LogWriter {
     this.disk.syncFolder();
     this.#journal.recordSnapshot(id, { log: "kept", configuration: this.#members });
     this.#flush();
-    for (let old = this.#journal.takeObsoleteSegment(index); old !== null; ) {
+    for (let old = this.#journal.takeObsoleteSegment(index); old !== null;) {
       performDiskEffect(this.disk, { kind: "remove", file: old });
       old = this.#journal.takeObsoleteSegment(index);
     }

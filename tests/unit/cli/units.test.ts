@@ -92,8 +92,8 @@ test.each(["", "1KB", "1M", "-1", "0.5", "0.3KiB"])("%p is not a size", (text) =
   expect(parseSize(text)).toBeNull();
 });
 
-test("formatted durations and sizes are parsed back exactly", () => {
-  fc.assert(
+test("formatted durations and sizes are parsed back exactly", async () => {
+  await fc.assert(
     fc.property(fc.integer({ min: 0, max: 1e12 }), (n) => {
       expect(parseDuration(formatDuration(n))).toBe(n);
       expect(parseSize(formatSize(n))).toBe(n);

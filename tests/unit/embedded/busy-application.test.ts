@@ -66,7 +66,7 @@ test("on the first instance, locks, mirrors and workers wait for the other insta
     first.queue("mail").work(() => {}, { signal }),
   ].map((call) => call.catch((error) => error.code));
   // It takes a while before the node reports that it has no leader.
-  for (let message = ""; !message.includes("to wait for the other instances to start"); )
+  for (let message = ""; !message.includes("to wait for the other instances to start");)
     message = await first.put("k", "v", { timeoutMs: 200 }).catch((error) => error.message);
   stop.abort();
   expect(await Promise.all(waits)).toEqual(["aborted", "aborted", "aborted"]);

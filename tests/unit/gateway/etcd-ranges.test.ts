@@ -151,7 +151,7 @@ test.each([
 test("paging through a range reads each key once and counts the keys only once", async () => {
   const { store, replies, listedKeys } = startGateway();
   const counts: number[] = [];
-  for (let key = "k", revision = 0, more = true; more; ) {
+  for (let key = "k", revision = 0, more = true; more;) {
     const page = await range(store, request({ key, revision, limit: 1000 }));
     counts.push(page.count);
     [key, revision, more] = [`${page.kvs.at(-1)!.key}\0`, page.header!.revision, page.more];

@@ -411,6 +411,7 @@ test("/feed reports the faults when it opens, and again whenever they change", a
 test("a draining gateway closes feeds and WebSockets, and finishes the requests in progress", async () => {
   const http = startGateway();
   const feed = await http.ask("GET /feed");
+  await feed.clone().body!.getReader().read();
   const webSocket = new WebSocket(`ws://${http.host}/client`);
   const [{ data }] = await once(webSocket, "message");
   expect(JSON.parse(data)).toEqual({

@@ -93,7 +93,7 @@ test("arbitrary frames never make the connection throw", async () => {
       Uint8Array.from([0, 0, payload.length, type, flags, 0, 0, 0, stream, ...payload]),
     );
   const sink = () => new Duplex({ read: () => undefined, write: (_, __, done) => done() });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(frame), (frames) => {
       const handler = {
         onData: () => undefined,

@@ -41,7 +41,7 @@ describe("a message", () => {
     expect(decode(hex)).toEqual(sample.create(fields));
   });
 
-  test("survives a round trip through both the binary and the JSON encoding", () => {
+  test("survives a round trip through both the binary and the JSON encoding", async () => {
     const integer = fc.oneof(fc.integer(), fc.maxSafeInteger());
     const value = fc.record({
       amount: integer,
@@ -53,7 +53,7 @@ describe("a message", () => {
       rangeEnd: fc.uint8Array().map((codes) => String.fromCharCode(...codes)),
       color: fc.constantFrom("RED" as const, "GREEN" as const),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(value, (original) => {
         expect(sample.decode(sample.encode(original))).toEqual(original);
         const json = JSON.parse(JSON.stringify(sample.messageToJson(original)));
@@ -90,8 +90,8 @@ describe("a message", () => {
     expect(toHex(sample.encode(sample.create({ amount: 150 })))).toBe("089601");
   });
 
-  test("made of random bytes either decodes or throws a DecodeError", () => {
-    fc.assert(
+  test("made of random bytes either decodes or throws a DecodeError", async () => {
+    await fc.assert(
       fc.property(fc.uint8Array(), (random) => {
         try {
           txnRequest.decode(random);

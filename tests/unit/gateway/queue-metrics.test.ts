@@ -112,7 +112,7 @@ test("paging through the queues returns each name once, and skips unrelated keys
     );
   await t.boat.txn({ do: times(150, (at) => ({ put: `queue/bb${at}`, value: "" })) });
   const pages: string[][] = [];
-  for (let from: string | null = ""; from !== null; ) {
+  for (let from: string | null = ""; from !== null;) {
     const page = await pageOfQueues(t.boat, { prefix: "", from, limit: 2 }, {});
     pages.push([...page.names]);
     from = page.next;

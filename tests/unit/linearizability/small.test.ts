@@ -149,8 +149,8 @@ test.each(refusedOnce)("$reason", ({ history }) => {
 });
 
 describe.each(kinds)("on small histories of $name", ({ action }) => {
-  test("the checker agrees with trying every order", () => {
-    fc.assert(
+  test("the checker agrees with trying every order", async () => {
+    await fc.assert(
       fc.property(historyOf(action), (history) => {
         expect(isLinearizable(history)).toBe(isExpected(history));
       }),
@@ -158,8 +158,8 @@ describe.each(kinds)("on small histories of $name", ({ action }) => {
     );
   });
 
-  test("each search strategy gives the correct verdict or stays undecided, even with the smallest limits", () => {
-    fc.assert(
+  test("each search strategy gives the correct verdict or stays undecided, even with the smallest limits", async () => {
+    await fc.assert(
       fc.property(historyOf(action), (history) => {
         const search = new Search(history, null);
         const exact = search.depthFirst(Number.POSITIVE_INFINITY);
@@ -172,8 +172,8 @@ describe.each(kinds)("on small histories of $name", ({ action }) => {
     );
   });
 
-  test("the counterexample is the first operation whose return makes the history non-linearizable", () => {
-    fc.assert(
+  test("the counterexample is the first operation whose return makes the history non-linearizable", async () => {
+    await fc.assert(
       fc.property(historyOf(action), (history) => {
         const verdict = checkHistory(history);
         if (verdict.kind === "linearizable") return;
@@ -200,9 +200,9 @@ const unreturned = (one: HistoryOperation): HistoryOperation => ({
   returned: null,
 });
 
-test("the traits of each operation agree with `step`", () => {
+test("the traits of each operation agree with `step`", async () => {
   const states: readonly RegisterValue[] = [null, "", "a", "b", "ab", "ba", "abb"];
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(keyAction, { minLength: 1, maxLength: 6 }), (actions) => {
       // Add a read of every value, so that the register does not merge any states.
       const readers = states.map((value) => ({ kind: "read", value }) as const);

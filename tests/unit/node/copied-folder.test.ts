@@ -72,7 +72,7 @@ function waitForNextTimestamp(): void {
     rmSync(probe);
     return birthtimeNs;
   };
-  for (const now = born(); now !== 0n && born() === now; );
+  for (const now = born(); now !== 0n && born() === now;);
 }
 
 test("a copied folder is rejected, even if its files have the same inode numbers as the originals", () => {

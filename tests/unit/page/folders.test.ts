@@ -39,7 +39,7 @@ describe("a folder", () => {
       names.flatMap((name) => (name.endsWith("/") ? [name, `${name}x`] : name)),
     );
     const shown: string[] = [];
-    for (let from: string | null = ""; from !== null; ) {
+    for (let from: string | null = ""; from !== null;) {
       const page = await readFolder(read, { prefix: "", from });
       shown.push(...page.rows.map(({ name }) => name));
       from = page.next;

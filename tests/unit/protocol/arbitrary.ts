@@ -241,11 +241,12 @@ export const configuration: fc.Arbitrary<Configuration> = groups.chain((members)
   fc
     .tuple(
       fc.subarray([...new Set([...members.voters, ...members.outgoing, ...members.learners])]),
-      fc.infiniteStream(
+      fc.iterator(
         fc.record({
           address: fc.option(fc.record({ host, port: fc.integer({ min: 1, max: 65535 }) })),
           incarnation: fc.option(fc.integer({ min: 1, max: idLimits.uint48Max })),
         }),
+        { minLength: Number.POSITIVE_INFINITY },
       ),
     )
     .map(([known, stream]) => {

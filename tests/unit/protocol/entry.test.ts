@@ -67,8 +67,8 @@ const withMemberInfo: Entry = {
 };
 
 describe("an entry", () => {
-  test("survives an encode/decode round trip at any buffer offset", () => {
-    fc.assert(
+  test("survives an encode/decode round trip at any buffer offset", async () => {
+    await fc.assert(
       fc.property(entries, fc.nat(20), (entry, offset) => {
         const bytes = new Uint8Array(offset + entryBytes(entry) + 3).fill(0xee);
         const next = writeEntry(entry, bytes, offset);
@@ -131,8 +131,8 @@ describe("an entry", () => {
     });
   }
 
-  test("that is decoded from random bytes encodes back to the same bytes, and decoding never throws", () => {
-    fc.assert(
+  test("that is decoded from random bytes encodes back to the same bytes, and decoding never throws", async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ minLength: 24, maxLength: 60 }), (bytes) => {
         const read = readEntry(bytes, 0, bytes.length);
         if (read !== null) expect(bytesOf(read)).toEqual(bytes.slice(0, entryEnd(bytes, 0)));

@@ -41,12 +41,12 @@ function send(
 
 const rarely = fc.constantFrom(0, 0, 0, 0, 1);
 
-test("merging bursts does not change the datagrams that are sent", () => {
+test("merging bursts does not change the datagrams that are sent", async () => {
   const burst = fc.record({
     ...{ to: rarely, memory: rarely, gap: rarely },
     ...{ segmentBytes: fc.constantFrom(4, 4, 4, 6), length: fc.constantFrom(12, 12, 24, 5) },
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(burst, { maxLength: 8 }), (sizes) => {
       const { bursts, outgoing } = send(sizes);
       expect(outgoing.flatMap(datagramsOf)).toEqual(bursts.flatMap(datagramsOf));

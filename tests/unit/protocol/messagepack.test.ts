@@ -58,9 +58,9 @@ test("60,000 nested arrays are rejected without a stack overflow", () => {
   expect(unpackValue(new Uint8Array(60_000).fill(0x91))).toBeUndefined();
 });
 
-test("decoding random bytes never throws [slow]", () => {
+test("decoding random bytes never throws [slow]", async () => {
   let accepted = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ minLength: 1, maxLength: 12 }), (tail) => {
       if (unpackValue(new Uint8Array([0x91, ...tail])) !== undefined) accepted += 1;
     }),
@@ -76,7 +76,7 @@ const number = fc.oneof(
   fc.integer({ min: 0, max: 2 ** 48 - 1 }),
 );
 
-test("every kind of value encodes to the same bytes as in msgpackr and decodes back", () => {
+test("every kind of value encodes to the same bytes as in msgpackr and decodes back", async () => {
   const { value } = fc.letrec((self) => ({
     value: fc.oneof(
       { maxDepth: 3 },
@@ -89,7 +89,7 @@ test("every kind of value encodes to the same bytes as in msgpackr and decodes b
       fc.array(self("value"), { maxLength: 17, size: "max" }),
     ),
   }));
-  fc.assert(
+  await fc.assert(
     fc.property(value, (some) => {
       const packed = packValue(some);
       expect(packed).toEqual(new Uint8Array(library.pack(some)));
@@ -111,10 +111,10 @@ test("packValue can be called while the packer is in the middle of a message", (
   expect(packer.toBytes()).toEqual(bytes("92 01 c4 02 91 02"));
 });
 
-test("the packer produces the same bytes as packValue, and the unpacker reads them back", () => {
+test("the packer produces the same bytes as packValue, and the unpacker reads them back", async () => {
   const numbers = fc.array(number, { maxLength: 20 });
   const lengths = fc.constantFrom(0, 1, 31, 32, 255, 256, 65_535, 65_536);
-  fc.assert(
+  await fc.assert(
     fc.property(numbers, lengths, fc.nat(255), (some, length, byte) => {
       const binary = new Uint8Array(length).fill(byte);
       const text = toBinaryString(binary);

@@ -247,7 +247,7 @@ test.each([400, 900, 3000])(
   },
 );
 
-test("whatever is dropped, replayed or edited during a handshake, no forged message arrives and the channel recovers", () => {
+test("whatever is dropped, replayed or edited during a handshake, no forged message arrives and the channel recovers", async () => {
   const action = fc.record({
     kind: fc.constantFrom(
       "deliver",
@@ -262,7 +262,7 @@ test("whatever is dropped, replayed or edited during a handshake, no forged mess
     at: fc.nat(200),
     difference: fc.integer({ min: 1, max: 255 }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(action, { maxLength: 30, size: "max" }), (actions) => {
       const { wire, one, two, beat } = twoServers();
       const seen = [];

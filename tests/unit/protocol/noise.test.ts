@@ -81,7 +81,7 @@ test("a public key of low order is rejected by both sides", () => {
   }
 });
 
-test("altered and arbitrary messages are rejected, and the genuine answer still works afterward", () => {
+test("altered and arbitrary messages are rejected, and the genuine answer still works afterward", async () => {
   const initiator = initiateNoise(secrets, initiatorKey, Uint8Array.of(5));
   const answer = respondToNoise(secrets, initiator.message).finish(responderKey, Uint8Array.of(6));
   const variantsOf = (message: Uint8Array) =>
@@ -93,7 +93,7 @@ test("altered and arbitrary messages are rejected, and the genuine answer still 
       fc.uint8Array({ minLength: 1, maxLength: 4 }).map((extra) => concat([message, extra])),
       fc.uint8Array({ maxLength: 80, size: "max" }),
     );
-  fc.assert(
+  await fc.assert(
     fc.property(variantsOf(initiator.message), variantsOf(answer.message), (first, second) => {
       expect(respondToNoise(secrets, first)).toBeNull();
       expect(initiator.finish(second)).toBeNull();

@@ -333,10 +333,10 @@ test("an incomplete burst is not mixed up with the burst that has its number aft
   expect([server.contents, server.dropped]).toEqual([[0, 1, 2, 3, 4], []]);
 });
 
-test("whatever is lost, repeated or reordered around an exchange, both streams continue in order", () => {
+test("whatever is lost, repeated or reordered around an exchange, both streams continue in order", async () => {
   const kind = fc.constantFrom("deliver", "deliver", "deliver", "drop", "copy", "stream", "wait");
   const actions = fc.array(fc.tuple(kind, fc.nat(50)), { maxLength: 60, size: "max" });
-  fc.assert(
+  await fc.assert(
     fc.property(actions, (steps) => {
       const { wire, client, server, ids, expectUndisturbed } = connected();
       const contents = [0];

@@ -110,8 +110,8 @@ describe("the decoder rejects", () => {
   });
 });
 
-test("decoding random bytes never throws", () => {
-  fc.assert(
+test("decoding random bytes never throws", async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 60 }), (bytes) => {
       repairRequestSchema.decode(bytes);
       repairResponseSchema.decode(bytes);

@@ -3,9 +3,9 @@ import { expect, test } from "bun:test";
 import { ReplayWindow, replayWindowSize } from "../../../src/protocol/replay-window.ts";
 import { fc } from "../../support/harness/properties.ts";
 
-test("a datagram number is accepted only once, and only if it is not older than the window", () => {
+test("a datagram number is accepted only once, and only if it is not older than the window", async () => {
   const step = fc.oneof(fc.integer({ min: -100, max: 100 }), fc.integer({ min: -2100, max: 5000 }));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 300 }), (steps) => {
       const window = new ReplayWindow();
       const seen = new Set<number>();

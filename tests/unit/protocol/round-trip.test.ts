@@ -77,8 +77,8 @@ function expectSchema<Value>(schema: Schema<Value>, value: Value): void {
   );
 }
 
-test("a Raft message survives an encode/decode round trip", () => {
-  fc.assert(
+test("a Raft message survives an encode/decode round trip", async () => {
+  await fc.assert(
     fc.property(anyMessage, (message) => {
       const { kind } = message;
       const endpoints = { from: message.from, to: message.to };
@@ -88,8 +88,8 @@ test("a Raft message survives an encode/decode round trip", () => {
   );
 });
 
-test("entriesBytesMax never overestimates how many bytes of entries fit in an append", () => {
-  fc.assert(
+test("entriesBytesMax never overestimates how many bytes of entries fit in an append", async () => {
+  await fc.assert(
     fc.property(anyMessage, (message) => {
       if (message.kind !== "append-request") return;
       const entries = message.entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
@@ -98,15 +98,15 @@ test("entriesBytesMax never overestimates how many bytes of entries fit in an ap
   );
 });
 
-test("a command survives an encode/decode round trip", () => {
-  fc.assert(
+test("a command survives an encode/decode round trip", async () => {
+  await fc.assert(
     fc.property(anyCommand, (command) => expectRoundTrip(command, encodeCommand, decodeCommand)),
     { numRuns: sweep({ sample: 500, whole: 2000 }) },
   );
 });
 
-test("a reply survives an encode/decode round trip", () => {
-  fc.assert(
+test("a reply survives an encode/decode round trip", async () => {
+  await fc.assert(
     fc.property(anyReply, (reply) => expectSchema(replySchema, reply)),
     { numRuns: sweep({ sample: 500, whole: 2000 }) },
   );
@@ -115,8 +115,8 @@ test("a reply survives an encode/decode round trip", () => {
 const requests = fc.array(anyRequest, { minLength: 1, maxLength: 20 });
 const responses = fc.array(anyResponse, { minLength: 1, maxLength: 20 });
 
-test("a request batch survives an encode/decode round trip", () => {
-  fc.assert(
+test("a request batch survives an encode/decode round trip", async () => {
+  await fc.assert(
     fc.property(requests, (batch) =>
       expectRoundTrip<typeof batch | ReturnType<typeof decodeRequestBatch>>(
         batch,
@@ -128,8 +128,8 @@ test("a request batch survives an encode/decode round trip", () => {
   );
 });
 
-test("a response batch survives an encode/decode round trip", () => {
-  fc.assert(
+test("a response batch survives an encode/decode round trip", async () => {
+  await fc.assert(
     fc.property(responses, (batch) =>
       expectRoundTrip<typeof batch | ReturnType<typeof decodeResponseBatch>>(
         batch,
@@ -158,8 +158,8 @@ function expectPacked<Element>(
   }
 }
 
-test("requests and responses are packed into batches that respect the size limit", () => {
-  fc.assert(
+test("requests and responses are packed into batches that respect the size limit", async () => {
+  await fc.assert(
     fc.property(
       requests,
       responses,
@@ -186,8 +186,8 @@ test("thousands of small responses are packed into batches that the decoder acce
   expectPacked(responses, packed, 60_000, decodeResponseBatch);
 });
 
-test("status requests and responses survive an encode/decode round trip", () => {
-  fc.assert(
+test("status requests and responses survive an encode/decode round trip", async () => {
+  await fc.assert(
     fc.property(count, fc.string({ unit: "grapheme" }), (id, text) => {
       expectSchema(statusRequestSchema, { id });
       expectSchema(statusResponseSchema, { id, text });
@@ -195,8 +195,8 @@ test("status requests and responses survive an encode/decode round trip", () => 
   );
 });
 
-test("admin requests and responses survive an encode/decode round trip", () => {
-  fc.assert(
+test("admin requests and responses survive an encode/decode round trip", async () => {
+  await fc.assert(
     fc.property(count, anyAdminCommand, anyAdminOutcome, (id, command, outcome) => {
       expectSchema(adminRequestSchema, { id, command });
       expectSchema(adminResponseSchema, { id, outcome });

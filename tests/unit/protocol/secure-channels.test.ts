@@ -502,7 +502,7 @@ test("a flood of handshakes from one host does not block open channels or other 
 });
 
 describe("corrupted and random datagrams", () => {
-  test("are always dropped and never cause an exception", () => {
+  test("are always dropped and never cause an exception", async () => {
     const { wire, one, two } = twoServers();
     one.send(addressOf(2), 2, "heartbeat");
     wire.deliver();
@@ -522,7 +522,7 @@ describe("corrupted and random datagrams", () => {
       )
       .map(([code, rest]) => new Uint8Array([0x52, 0x42, 1, code, ...rest]));
     const hostile = fc.oneof(changed, headed, fc.uint8Array({ maxLength: 120 }));
-    fc.assert(
+    await fc.assert(
       // Host 1 is a server's address, so a corrupted `initiate` from there still has a valid cookie.
       fc.property(hostile, fc.constantFrom(1, 3), (bytes, host) => {
         // Advance the clock slowly enough that cookies stay valid, but fast enough to stay under

@@ -45,8 +45,8 @@ const anyBatch: fc.Arbitrary<WatchEvents> = fc
     return { id, ...ends, ageMs, events };
   });
 
-test("watch events survive an encode/decode round trip and do not exceed their estimated size", () => {
-  fc.assert(
+test("watch events survive an encode/decode round trip and do not exceed their estimated size", async () => {
+  await fc.assert(
     fc.property(anyBatch, (batch) => {
       const body = watchEventsSchema.encode(batch);
       expect(watchEventsSchema.decode(body)).toEqual(batch);

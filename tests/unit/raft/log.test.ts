@@ -319,9 +319,9 @@ test("the estimated size of a command includes its overhead", () => {
   );
 });
 
-test("a log with packed entries behaves the same as an unpacked log", () => {
+test("a log with packed entries behaves the same as an unpacked log", async () => {
   const small = { entriesPerBlock: 3, recentCount: 2 };
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.tuple(fc.nat(10), fc.nat(5)), { minLength: 20 }), (moves) => {
       const base = entryId(10, 1);
       const plain = new Log(base, [], millis(30));

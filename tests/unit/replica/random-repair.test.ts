@@ -106,7 +106,7 @@ function repair(log: PartialLog, sources: readonly PartialLog[], random: Random)
     },
     ...{ openError, random, now: millis(0) },
   });
-  for (let ms = 0; ms < 60_000; ) {
+  for (let ms = 0; ms < 60_000;) {
     const { datagrams, stop } = repairer.handle(millis(ms), []);
     if (log.gap === null || stop !== null) return ms;
     if (datagrams.length === 0) ms += repairTiming.retryMs;

@@ -157,8 +157,8 @@ describe("verification", () => {
   });
 });
 
-test("all records of a random workload are recovered", () => {
-  fc.assert(
+test("all records of a random workload are recovered", async () => {
+  await fc.assert(
     fc.property(fc.nat(), fc.integer({ min: 1, max: 120 }), (seed, steps) => {
       const bench = new Workbench();
       const random = seededRandom(seed);

@@ -243,7 +243,7 @@ export class Workbench {
     this.#outdated = null;
     if (name !== null) this.#removeDurably(name);
     const base = must(this.snapshot, "a snapshot was recorded").last.index;
-    for (let file = this.journal.takeObsoleteSegment(base); file !== null; ) {
+    for (let file = this.journal.takeObsoleteSegment(base); file !== null;) {
       this.#removeDurably(file);
       this.removed += 1;
       file = this.journal.takeObsoleteSegment(base);

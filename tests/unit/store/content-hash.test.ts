@@ -33,8 +33,8 @@ function storeOf(changes: readonly Change[]): Keyspace {
   return store;
 }
 
-test("the content hash depends only on the contents, not on their history", () => {
-  fc.assert(
+test("the content hash depends only on the contents, not on their history", async () => {
+  await fc.assert(
     fc.property(fc.array(change, { maxLength: 40 }), (changes) => {
       const store = storeOf(changes);
       expect(store.keys.contentHash).toBe(computeContentHash(store));

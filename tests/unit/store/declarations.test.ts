@@ -1,14 +1,14 @@
 /** Names the places that a new operation needs, but that compile without a change. */
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { targetsOf } from "../../../src/operations/declarations.ts";
 import { operationKinds } from "../../../src/operations/encoding.ts";
 import { sampleOperations } from "../../support/harness/access-cases.ts";
 import { findFiles } from "../../support/harness/find-files.ts";
 import { anyOperation } from "./arbitrary.ts";
 
-const operations = fc.sample(anyOperation, { numRuns: 2000, seed: 1 });
+const operations = await fc.sample(anyOperation, { numRuns: 2000, seed: 1 });
 
 /** These kinds are left to the tests of their own features. */
 const generatedElsewhere = [

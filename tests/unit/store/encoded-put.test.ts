@@ -29,8 +29,8 @@ const anyCommand: fc.Arbitrary<StoreCommand> = fc.record({
   operation: fc.oneof({ weight: 3, arbitrary: anyPut }, { weight: 1, arbitrary: anyOperation }),
 });
 
-test("the fast path for puts matches the ordinary path in any mix of commands [slow]", () => {
-  fc.assert(
+test("the fast path for puts matches the ordinary path in any mix of commands [slow]", async () => {
+  await fc.assert(
     fc.property(fc.array(anyCommand, { size: "max", maxLength: 50 }), (log) => {
       const limits = { historyChangesMax: 5 };
       const [fast, ordinary] = [createStore(limits), createStore(limits)];

@@ -53,7 +53,7 @@ describe("a paginated list", () => {
   });
   const changes = fc.array(change, { maxLength: 6 });
 
-  test("stays at the first page's revision, whatever changes between pages [slow]", () => {
+  test("stays at the first page's revision, whatever changes between pages [slow]", async () => {
     const scenario = fc.record({
       begin: changes,
       limit: fc.integer({ min: 1, max: 4 }),
@@ -62,7 +62,7 @@ describe("a paginated list", () => {
       to: letters,
       includeValues: fc.boolean(),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(scenario, ({ begin, limit, between, from, to, includeValues }) => {
         const { write, page, at: now } = newStore();
         let written = 0;

@@ -108,8 +108,8 @@ test("in a store whose reserve is used up, every job can start and back off with
   const charged = bench.store.queues.indexBytes;
   const running = bench.take(100).items;
   setQuota(bench, usedBytes(bench.store));
-  for (let at = 0; bench.write(put(`${keys.limit}${at}`, 7000)).kind === "written"; ) at += 1;
-  for (let at = 0; bench.write(put(`${keys.limit}99${at}`, 0)).kind === "written"; ) at += 1;
+  for (let at = 0; bench.write(put(`${keys.limit}${at}`, 7000)).kind === "written";) at += 1;
+  for (let at = 0; bench.write(put(`${keys.limit}99${at}`, 0)).kind === "written";) at += 1;
   for (const [at, { key, value }] of running.entries()) {
     const retry = { kind: "schedule", prefix: keys.grouped, clock: keys.clock, unique: "", value };
     bench.run({ kind: "delete", key }, { ...retry, delayMs: 1e6, rank: 1, group: `g${at}` });

@@ -142,7 +142,7 @@ describe("in a full store", () => {
   }
 
   function topUp(bench: SessionStore): void {
-    for (let at = 0; !isFull(bench.write(put(`k/${bench.store.level}/${at}`, 2000))); ) at += 1;
+    for (let at = 0; !isFull(bench.write(put(`k/${bench.store.level}/${at}`, 2000)));) at += 1;
   }
 
   /** Takes locks until one is refused, and returns how much they have added to the store. */
@@ -150,7 +150,7 @@ describe("in a full store", () => {
     const before = usedBytes(bench.store);
     const lock = (at: number) =>
       put(`lock/${name}/${at}`, 1000, { expiry: { kind: "ttl", ttlMs: 1e6 } });
-    for (let at = 0; !isFull(bench.write(lock(at))); ) at += 1;
+    for (let at = 0; !isFull(bench.write(lock(at)));) at += 1;
     return usedBytes(bench.store) - before;
   }
 

@@ -191,8 +191,8 @@ function scan(table: KeyTable, bytesMin: number, between: () => void = () => und
   return versions;
 }
 
-test("the table matches a Map at every revision that has not been compacted", () => {
-  fc.assert(
+test("the table matches a Map at every revision that has not been compacted", async () => {
+  await fc.assert(
     fc.property(anySteps, anyLimits, (steps, limits) => {
       const [table, model] = [new KeyTable(limits), new Model()];
       applySteps(table, model, steps);
@@ -202,8 +202,8 @@ test("the table matches a Map at every revision that has not been compacted", ()
   );
 });
 
-test("a scan returns the versions that existed when it began, and a table restored from them equals the original", () => {
-  fc.assert(
+test("a scan returns the versions that existed when it began, and a table restored from them equals the original", async () => {
+  await fc.assert(
     fc.property(anySteps, anySteps, anyLimits, (before, during, limits) => {
       const [table, model] = [new KeyTable(limits), new Model()];
       applySteps(table, model, before);
@@ -233,14 +233,14 @@ test("a scan returns the versions that existed when it began, and a table restor
   );
 });
 
-test("consecutive scans each return the right versions, and every record is freed afterwards [slow]", () => {
+test("consecutive scans each return the right versions, and every record is freed afterwards [slow]", async () => {
   // With only a few keys, each key is often deleted and created again.
   const step = fc.tuple(anyStep, fc.nat(5), fc.constantFrom(null, 1, 2, 100));
   const steps = fc.array(
     step.map(([one, number, length]) => ({ ...one, key: key(`k${number}`), length })),
     { maxLength: 40, size: "max" },
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(steps, { maxLength: 6 }), anyLimits, (rounds, limits) => {
       const [table, model] = [new KeyTable(limits), new Model()];
       recordCount = 0;

@@ -3,14 +3,14 @@ import { prefixInterval } from "../../../src/operations/rights.ts";
 import { KeysByAge } from "../../../src/store/keys/keys-by-age.ts";
 import { fc } from "../../support/harness/properties.ts";
 
-test("the oldest keys in a range are found, whatever was searched, added and removed before", () => {
+test("the oldest keys in a range are found, whatever was searched, added and removed before", async () => {
   const ranges = { a: [prefixInterval("a")], b: [prefixInterval("b")] };
   const step = fc.record({
     prefix: fc.constantFrom("a", "b"),
     name: fc.nat(4),
     time: fc.nat(20),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 40, size: "max" }), (steps) => {
       const byAge = new KeysByAge();
       const times = new Map<string, number>();

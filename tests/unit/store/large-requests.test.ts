@@ -50,9 +50,9 @@ function bench(limits = {}) {
   return { state, apply, run, restart, read: (operation) => readStore(state.store, operation) };
 }
 
-test("keys that are longer than an index block stay sorted", () => {
+test("keys that are longer than an index block stay sorted", async () => {
   const key = fc.tuple(fc.nat(9), fc.constantFrom(1, 3000, 5000, 9000));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(key, { maxLength: 30, size: "max" }), (drawn) => {
       const [index, expected] = [new OrderedKeys(), new Set<string>()];
       for (const one of drawn.map(([digit, length]) => `${digit}`.padEnd(length))) {

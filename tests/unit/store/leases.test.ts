@@ -304,9 +304,9 @@ test.each([
   },
 );
 
-test("the expiry heap returns the earliest deadline after any sequence of changes", () => {
+test("the expiry heap returns the earliest deadline after any sequence of changes", async () => {
   const change = fc.tuple(fc.integer({ min: 1, max: 20 }), fc.option(fc.nat(100), { nil: null }));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(change, { maxLength: 80, size: "max" }), (changes) => {
       const deadlines = new ExpiryHeap();
       const plain = new Map<number, number>();

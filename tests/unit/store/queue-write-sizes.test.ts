@@ -20,7 +20,7 @@ test("the signal for many canceled jobs with long IDs fits in a single value", (
   for (let at = 0; at < 900; at++)
     queue.write(putJob(keys.running + stamp(at), { id: `${at}`.padEnd(1000, '"') }));
   let jobs = 0;
-  for (let after = ""; after !== null; ) {
+  for (let after = ""; after !== null;) {
     const [reply] = queue.run(sweep("delete", "running", after));
     expect(queue.store.keys.peek(keys.signal).value.length).toBeLessThan(storeLimits.valueBytesMax);
     jobs += reply.jobs;

@@ -1,6 +1,6 @@
 /** Tests for how long a server holds the replies about cache entries, and what a check lists. */
 import { expect, test } from "bun:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { getOperation, listAllKeys, putOperation } from "../../../src/operations/command.ts";
 import { encodeCommand } from "../../../src/operations/encoding.ts";
 import { ReplacedEntries, replacedLimits } from "../../../src/store/caches/replaced-entries.ts";
@@ -128,13 +128,13 @@ test("a server that has just loaded its store assumes a window", () => {
   expect(windows.queryHeldUntil(getOperation(entry("k")), "reader")).toBe(16);
 });
 
-test("a check lists all replaced entries or none, and the lists stay within their limits", () => {
+test("a check lists all replaced entries or none, and the lists stay within their limits", async () => {
   const change = fc.record({
     cache: fc.nat(30),
     length: fc.constantFrom(1, 20_000, 20_000, 70_000),
     step: fc.nat(1),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(change, { minLength: 100, maxLength: 300 }), (drawn) => {
       const replaced = new ReplacedEntries(0);
       let index = 1;

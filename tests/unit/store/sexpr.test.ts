@@ -16,8 +16,8 @@ import {
 import { fc } from "../../support/harness/properties.ts";
 import { anyOperation } from "./arbitrary.ts";
 
-test("every formatted operation parses back to the same operation", () => {
-  fc.assert(
+test("every formatted operation parses back to the same operation", async () => {
+  await fc.assert(
     fc.property(anyOperation, (operation) => {
       const parsed = parseOperation(parseSexp(formatSexp(operationToSexp(operation))));
       expect(parsed).toEqual({ kind: "parsed", operation });

@@ -202,7 +202,7 @@ test("a named key's quota can be raised, lowered, removed and set again during o
   expect(levelOfOperation(setKeyQuota("web"))).toBe(3);
 });
 
-test("the sizes of overlapping prefixes stay correct as keys and quotas are added and removed", () => {
+test("the sizes of overlapping prefixes stay correct as keys and quotas are added and removed", async () => {
   const name = fc.stringMatching(/^[ab]{1,3}$/);
   const step = fc.oneof(
     fc.tuple(fc.constant("put"), name, fc.nat(300)),
@@ -232,5 +232,5 @@ test("the sizes of overlapping prefixes stay correct as keys and quotas are adde
       }
     }
   });
-  fc.assert(property, { numRuns: 30 });
+  await fc.assert(property, { numRuns: 30 });
 });

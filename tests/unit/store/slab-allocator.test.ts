@@ -35,8 +35,8 @@ test("a slot is large enough for its record, and at most a sixteenth of it is wa
   }
 });
 
-test("records keep their contents while other records are added and removed", () => {
-  fc.assert(
+test("records keep their contents while other records are added and removed", async () => {
+  await fc.assert(
     fc.property(fc.array(size, { maxLength: 60 }), fc.integer(), (sizes, seed) => {
       const slabs = seed % 2 === 0 ? new SlabAllocator() : crowded();
       const random = seededRandom(seed);

@@ -2,8 +2,8 @@ import { expect, test } from "bun:test";
 import { Slices } from "../../../src/store/keys/slices.ts";
 import { fc } from "../../support/harness/properties.ts";
 
-test("changes are applied in order: immediately if they are few and nothing is queued, and otherwise in full slices", () => {
-  fc.assert(
+test("changes are applied in order: immediately if they are few and nothing is queued, and otherwise in full slices", async () => {
+  await fc.assert(
     fc.property(
       fc.integer({ min: 1, max: 5 }),
       fc.array(fc.nat(12), { maxLength: 5 }),

@@ -108,8 +108,8 @@ function describeStore(store: Store): string {
   return JSON.stringify([store.keys.size, versions, sessions, replyBytes, leases, first]);
 }
 
-test("a snapshot contains the store as it was when serialization started [slow]", () => {
-  fc.assert(
+test("a snapshot contains the store as it was when serialization started [slow]", async () => {
+  await fc.assert(
     fc.property(anyLog, anyLog, anyLimits, blockSize, (before, after, limits, blockBytes) => {
       const store = createStore(limits);
       const apply = createApplier(store);
@@ -128,8 +128,8 @@ test("a snapshot contains the store as it was when serialization started [slow]"
   );
 });
 
-test("equal stores produce equal blocks, even if the store changes during serialization", () => {
-  fc.assert(
+test("equal stores produce equal blocks, even if the store changes during serialization", async () => {
+  await fc.assert(
     fc.property(anyLog, anyLog, anyLimits, (before, after, limits) => {
       const store = createStore(limits);
       const apply = createApplier(store);
@@ -143,8 +143,8 @@ test("equal stores produce equal blocks, even if the store changes during serial
   );
 });
 
-test("a deserialized store gives the same replies to later commands as the original", () => {
-  fc.assert(
+test("a deserialized store gives the same replies to later commands as the original", async () => {
+  await fc.assert(
     fc.property(anyLog, anyLog, (before, after) => {
       const store = createStore();
       createApplier(store);

@@ -55,8 +55,8 @@ const anyLog = fc.array(fc.tuple(anyCommand, fc.oneof(fc.nat(3), fc.nat(60))), {
   size: "max",
 });
 
-test("the store has the same replies and contents as the simulator's reference model", () => {
-  fc.assert(
+test("the store has the same replies and contents as the simulator's reference model", async () => {
+  await fc.assert(
     fc.property(anyLog, anyOperation, (log, read) => {
       const store = createStore(tight);
       const model = new StoreModel({ ...firstLevelLimits, ...tight });
@@ -76,7 +76,7 @@ test("the store has the same replies and contents as the simulator's reference m
   );
 });
 
-test("transactions that move keys between leases produce the same replies and leases as in the model", () => {
+test("transactions that move keys between leases produce the same replies and leases as in the model", async () => {
   const key = fc.constantFrom("a", "b", "c");
   const step: fc.Arbitrary<TxnOperation> = fc.oneof(
     key.map((key) => ({ kind: "delete", key }) as const),
@@ -94,7 +94,7 @@ test("transactions that move keys between leases produce the same replies and le
   const withOwnLease = (key: string): Operation =>
     putOperation(key, new Uint8Array(1), { expiry: { kind: "ttl", ttlMs: 100_000 } });
   const leases: Operation = { kind: "leases", after: 0, limit: 10 };
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(transaction, { minLength: 1, maxLength: 4 }), (transactions) => {
       const store = createStore();
       const model = new StoreModel();
@@ -132,8 +132,8 @@ test("the model returns the state at any earlier index", () => {
   expect(read(3)).toMatchObject({ revision: revision(3), value: encodeUtf8("two") });
 });
 
-test("a read through the log returns the same reply as a direct read", () => {
-  fc.assert(
+test("a read through the log returns the same reply as a direct read", async () => {
+  await fc.assert(
     fc.property(fc.array(anyOperation, { maxLength: 40, size: "max" }), (operations) => {
       const client = clientOf(createStore());
       for (const operation of operations) {
@@ -146,14 +146,14 @@ test("a read through the log returns the same reply as a direct read", () => {
   );
 });
 
-test("the pages of a list together contain all keys, for any page size", () => {
+test("the pages of a list together contain all keys, for any page size", async () => {
   const key = fc.string({ unit: fc.constantFrom("a", "b", "\xff"), minLength: 1, maxLength: 4 });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uniqueArray(key), key, fc.integer({ min: 1, max: 5 }), (keys, prefix, limit) => {
       const client = clientOf(createStore());
       for (const one of keys) client(put(one, "v"));
       const listed: string[] = [];
-      for (let after = ""; ; ) {
+      for (let after = ""; ;) {
         const page = client({ ...listAllKeys, prefix, after, limit });
         if (page.kind !== "listed") throw new Error(page.kind);
         expect(page.items.length).toBeLessThanOrEqual(limit);

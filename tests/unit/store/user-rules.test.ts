@@ -196,7 +196,7 @@ function reload(store) {
   return loaded;
 }
 
-test("changes and queries get the same answers as in etcd, including after encoding and snapshot round trips", () => {
+test("changes and queries get the same answers as in etcd, including after encoding and snapshot round trips", async () => {
   const property = fc.property(
     fc.array(anyChange, { minLength: 100, maxLength: 100 }),
     (changes) => {
@@ -224,7 +224,7 @@ test("changes and queries get the same answers as in etcd, including after encod
       }
     },
   );
-  fc.assert(property, { numRuns: 40, seed: 1, endOnFailure: true });
+  await fc.assert(property, { numRuns: 40, seed: 1, endOnFailure: true });
 });
 
 /**

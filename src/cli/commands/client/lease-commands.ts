@@ -55,7 +55,7 @@ const listLeasesCommand = command({
   run: (call) =>
     withConnection(call, async (scope) => {
       const items: ListedLease[] = [];
-      for (let after: LeaseId = 0; ; ) {
+      for (let after: LeaseId = 0; ;) {
         const operation = { kind: "leases", after, limit: storeLimits.listKeysMax } as const;
         const { reply } = await executeExpecting(scope, { operation }, "leases-listed");
         for (const item of reply.items) items.push(item);

@@ -123,7 +123,7 @@ async function* readAhead(pages: AsyncGenerator<Page, void>): AsyncGenerator<Pag
   const first = await pages.next();
   if (first.done) return;
   yield first.value;
-  for (let next = await pages.next(); !next.done; ) {
+  for (let next = await pages.next(); !next.done;) {
     const following = pages.next();
     // Yield to the event loop so that the prefetch request is actually sent. If the caller stops
     // iterating early, the prefetched page is ignored.

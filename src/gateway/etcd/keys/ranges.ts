@@ -193,7 +193,7 @@ async function collect(
     if (!isReader || hasEnded) throw new MustWait();
   };
   try {
-    for (let lists = 0; ; ) {
+    for (let lists = 0; ;) {
       try {
         if (lists < listAttemptsMax)
           return await collectFrom(store, request, listedSource(store, options, onFurtherPage), {

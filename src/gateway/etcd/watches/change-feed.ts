@@ -156,7 +156,7 @@ export class ChangeFeed {
    */
   async #checkLeader(): Promise<void> {
     this.#isCheckingLeader = true;
-    for (let failures = 0; this.#leaderListeners.size > 0; ) {
+    for (let failures = 0; this.#leaderListeners.size > 0;) {
       const [hasLeader] = await Promise.all([this.#hasLeader(), this.#sleep(limits.leaderCheckMs)]);
       failures = hasLeader ? 0 : failures + 1;
       if (failures >= limits.leaderChecksMax)

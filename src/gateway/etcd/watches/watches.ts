@@ -444,7 +444,7 @@ class Watch {
   async #send(events: readonly Event[], next: Revision): Promise<void> {
     const { id: watchId, responses } = this.#options;
     const revisionAt = (at: number): Revision => toRevision(events[at]?.kv?.modRevision ?? next);
-    for (let begin = 0; begin < events.length && !this.reader.isClosed; ) {
+    for (let begin = 0; begin < events.length && !this.reader.isClosed;) {
       this.reader.onHandled(revisionAt(begin));
       const last = responses.hold === null ? previousRevision(next) : responses.revision;
       if (revisionAt(begin) > last) {

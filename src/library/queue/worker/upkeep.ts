@@ -211,7 +211,7 @@ export class Upkeep {
    */
   async #deleteCompleted(notes: readonly Entry[]): Promise<boolean> {
     const keys = this.#keys;
-    for (let next = 0; next < notes.length; ) {
+    for (let next = 0; next < notes.length;) {
       const conditions: TxnCondition[] = [];
       const steps: AnyTxnStep[] = [];
       while (next < notes.length && steps.length < deletedKeysMax) {
@@ -244,7 +244,7 @@ export class Upkeep {
         root.count({ prefix: keys.done }, { at }),
       ]);
     });
-    for (let excess = completed - done - Math.ceil((recentBytesMax * jobs) / bytes); excess > 0; ) {
+    for (let excess = completed - done - Math.ceil((recentBytesMax * jobs) / bytes); excess > 0;) {
       const oldest = await root.list(
         { prefix: keys.recent },
         { limit: Math.min(excess, trimmedNotesMax) },

@@ -444,7 +444,7 @@ export const http2: Target = {
       async check(note) {
         const output = await serve(chunks, note);
         const decoder = new HeaderDecoder();
-        for (let at = 0; at < output.length; ) {
+        for (let at = 0; at < output.length;) {
           const [length, type] = [output.readUIntBE(at, 3), output[at + 3]];
           const payload = output.subarray(at + 9, at + 9 + length);
           assert(payload.length === length && length <= 1 << 14, "the server sends valid frames");

@@ -12,7 +12,7 @@ export const leaderStore = ({ cluster }: Testbed): Store =>
 
 /** Adds job groups until the queues' index exceeds its free part. Long names need fewer jobs. */
 export function addGroups(testbed: Testbed, boat: Boat): void {
-  for (let count = 0; leaderStore(testbed).queues.indexBytes < freeIndexBytes + 10_000; ) {
+  for (let count = 0; leaderStore(testbed).queues.indexBytes < freeIndexBytes + 10_000;) {
     const job = () => ({ data: 0, id: `${++count}`, group: `${count}`.padEnd(250, "-") });
     testbed.await(boat.queue("ballast").addMany(Array.from({ length: 100 }, job)));
   }

@@ -112,7 +112,7 @@ export class Follower {
   }
 
   wait(ms: number): void {
-    for (const end = this.#testbed.now + ms; this.#testbed.now < end; ) this.#follow(250);
+    for (const end = this.#testbed.now + ms; this.#testbed.now < end;) this.#follow(250);
   }
 
   /**

@@ -58,9 +58,9 @@ export function shrink(
   let best = failing;
   // After a successful simplification, the search continues from the same position, so each pass
   // tries a linear number of candidates.
-  for (let isSmaller = true; isSmaller; ) {
+  for (let isSmaller = true; isSmaller;) {
     isSmaller = false;
-    for (let at = 0; ; ) {
+    for (let at = 0; ;) {
       const candidate = simpler(best.program).drop(at).next().value as Program | undefined;
       if (candidate === undefined) break;
       const found = run(candidate);

@@ -162,7 +162,7 @@ export class Testbed {
       (error: unknown) => (outcome = { error }),
     );
     drainMicrotasks();
-    for (const end = this.now + 2 * callMsMax; outcome === null; )
+    for (const end = this.now + 2 * callMsMax; outcome === null;)
       demand(this.now < end && this.cluster.clock.runNext(), "progress", "a call does not return");
     if ("error" in outcome) throw outcome.error;
     return outcome.value;

@@ -2,7 +2,7 @@
  * Generates mutants and picks a random sample of them. Stryker generates most of them. This file
  * adds mutants that remove a statement or an operand.
  */
-import { createRequire } from "node:module";
+import { Instrumenter } from "@stryker-mutator/instrumenter";
 import { hashOf, readCached, writeCached } from "./cache.ts";
 import { childrenOf, isAndOr, type Node, parseSource } from "./syntax.ts";
 
@@ -22,14 +22,6 @@ export const applyChange = (source: string, { start, end, replacement }: Change)
 export const lineAt = (source: string, offset: number): number =>
   source.slice(0, offset).split("\n").length;
 
-// Stryker accesses `.default` on this default import, as Node.js requires. In Bun, the import is
-// already the function, so it needs a `default` property that points to itself.
-const generator = createRequire(import.meta.resolve("@stryker-mutator/instrumenter"))(
-  "@babel/generator",
-);
-generator.default.default = generator.default;
-const { Instrumenter } = await import("@stryker-mutator/instrumenter");
-
 /**
  * An exclusion list that matches every mutator. Stryker still reports excluded mutants, but skips
  * the slow step of building them into a copy of the file.
@@ -40,7 +32,7 @@ const silentLogger = new Proxy({}, { get: () => () => false });
 async function strykerChanges(source: string): Promise<readonly Change[]> {
   const { mutants } = await new Instrumenter(silentLogger as never).instrument(
     [{ name: "source.ts", content: source, mutate: true }],
-    { plugins: null, excludedMutations: everyMutator, ignorers: [] },
+    { plugins: null, excludedMutations: everyMutator, ignorers: [], legacyDecorators: false },
   );
   const lineStarts = [0, ...[...source.matchAll(/\n/g)].map(({ index }) => index + 1)];
   return mutants.map(({ mutatorName, location: { start, end }, replacement }) => ({

@@ -1661,7 +1661,7 @@ class LeaseModel {
   ): LeaseId {
     let { id } = parts;
     if (id === 0)
-      for (id = at.index + this.idOffset; this.findOpen(id) !== null; ) id += 2 ** 40 + 1;
+      for (id = at.index + this.idOffset; this.findOpen(id) !== null;) id += 2 ** 40 + 1;
     const deadlines = deadline === undefined ? [] : [{ index: at.index, deadline }];
     this.#leases.push({ ...parts, id, renewals: [at], deadlines, endedAt: null });
     if (deadline !== undefined) this.#coverage.add("ttls-set");

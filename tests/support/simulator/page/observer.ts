@@ -38,7 +38,7 @@ export class ClusterObserver {
     const message = { at, node: server.id, address, error };
     if (replica === null || error !== null)
       return this.#recording.add({ ...message, activity: null });
-    for (let isComplete = false; !isComplete; ) {
+    for (let isComplete = false; !isComplete;) {
       const { reader } = observed;
       const activity = replica.activity({ id: 0, ...reader.request });
       // The replica knows only the time of its last turn, so we substitute the current time.

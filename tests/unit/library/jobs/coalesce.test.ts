@@ -245,7 +245,7 @@ test.each([false, true])(
     const { id } = await q.add("a", options);
     await t.cluster.advance("4s");
     for (const size of [7000, 400, 1])
-      for (let at = 0; await unlessFull(t.boat.put(`${size}-${at}`, "x".repeat(size))); ) at += 1;
+      for (let at = 0; await unlessFull(t.boat.put(`${size}-${at}`, "x".repeat(size)));) at += 1;
     await q.add("b", options);
     expect((await errorOf(q.add("c".repeat(500), options))).code).toBe("store-full");
     expect((await q.get(id)).data).toBe("b");

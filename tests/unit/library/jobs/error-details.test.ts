@@ -78,7 +78,7 @@ test.each(["retry", "delete"] as const)(
     const q = await outages.failed(await clients["the store's quota"]());
     const [keys, [{ id }]] = [keysOfQueue("q"), await q.list({ state: "failed", limit: 1 })];
     const entry = await t.boat.get(keys.failed + id);
-    for (let at = 0; await unlessFull(t.boat.put(`${at}`, "x".repeat(3000))); ) at += 1;
+    for (let at = 0; await unlessFull(t.boat.put(`${at}`, "x".repeat(3000)));) at += 1;
     expect((await q.get(id)).errors[0].stack).toBeUndefined();
     expect(await resolveFailedJob(t.boat as never, keys, { action, entry }, {})).toBe(true);
     expect((await q.counts()).failed).toBe(jobs - 1);

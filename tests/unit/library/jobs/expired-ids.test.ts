@@ -95,7 +95,7 @@ test("a job that completes in a full store frees its ID too", async () => {
   await q.addMany(times(100, (at) => ({ data: 0, id: `${at}`, keepIdMs: 60_000 })));
   await t.cluster.advance("4s");
   for (const size of [7000, 400, 1])
-    for (let at = 0; await unlessFull(t.boat.put(`${size}-${at}`, "x".repeat(size))); ) at += 1;
+    for (let at = 0; await unlessFull(t.boat.put(`${size}-${at}`, "x".repeat(size)));) at += 1;
   const worker = await q.work(() => "r".repeat(2000));
   await t.cluster.advance("5s");
   await worker.stop();

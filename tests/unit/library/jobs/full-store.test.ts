@@ -138,7 +138,7 @@ describe("jobs that add follow-up jobs in a full store", () => {
     const queue = t.boat.queue("q");
     await queue.addMany(times(jobs, () => ({ data: "parent", keepIdMs: 0 })));
     await queue.add("x".repeat(100_000), { delayMs: 3_600_000 });
-    for (let at = 0; await unlessFull(t.boat.put(`filler/${at}`, "x".repeat(100_000))); ) at += 1;
+    for (let at = 0; await unlessFull(t.boat.put(`filler/${at}`, "x".repeat(100_000)));) at += 1;
     await fillStore(t.boat);
     const messages: string[] = [];
     await t.boat.queue("second").work(() => undefined);
@@ -189,7 +189,7 @@ test("in a full store, an old schedule waits for the default `overlap`, but a re
   const { nextAt } = await queue.repeat("s", 1, { ...options, overlap: "allow" });
   await t.boat.put("rest", "");
   await fillStore(t.boat);
-  for (let size = 1; await unlessFull(t.boat.put("rest", "x".repeat(size))); ) size += 1;
+  for (let size = 1; await unlessFull(t.boat.put("rest", "x".repeat(size)));) size += 1;
   expect(await queue.repeat("s", 1, options)).toEqual({ changed: false, nextAt });
   expect(await unlessFull(queue.repeat("s", 1, { ...options, overlap: "wait" }))).toBeNull();
   expect(await unlessFull(queue.repeat("s", 2, options))).toBeNull();

@@ -254,7 +254,7 @@ test("a full store accepts the retry", async () => {
   const q = await outage();
   await t.cluster.advance("4s");
   for (const size of [7000, 400, 1])
-    for (let at = 0; await unlessFull(t.boat.put(`${size}-${at}`, "x".repeat(size))); ) at += 1;
+    for (let at = 0; await unlessFull(t.boat.put(`${size}-${at}`, "x".repeat(size)));) at += 1;
   expect([await q.retry({ all: true }), await ordersOf(q)]).toEqual([18, ["012"]]);
 });
 

@@ -68,7 +68,7 @@ test("waiting jobs are listed by priority, and paging skips no job when earlier 
   ]);
   await t.cluster.advance(50);
   const seen = [];
-  for (let after = ""; after !== undefined; ) {
+  for (let after = ""; after !== undefined;) {
     const page = await queue.list({ state: "waiting", limit: 2, after });
     seen.push(...idsOf(page));
     await queue.cancel(page[0].id);

@@ -226,13 +226,13 @@ const actions = fc.oneof(
   action(1, "replaceStore"),
 );
 
-test("every job either starts in order or is released, and a stopping worker always finishes", () => {
+test("every job either starts in order or is released, and a stopping worker always finishes", async () => {
   const settings = fc.record({
     concurrency: fc.integer({ min: 1, max: 4 }),
     prefetch: fc.constantFrom(0, 3, 500),
   });
   const script = fc.array(actions, { maxLength: 150, size: "max" });
-  fc.assert(
+  await fc.assert(
     fc.property(settings, script, (chosen, steps) => {
       const driver = new Driver(chosen);
       for (const [name, ...parameters] of steps) driver[name](...parameters);
