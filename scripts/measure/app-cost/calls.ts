@@ -2,7 +2,8 @@
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { promisify } from "node:util";
-import { RedisStore } from "connect-redis";
+// Later versions of connect-redis do not accept an ioredis client.
+import { RedisStore } from "connect-redis-8";
 import type { SessionData, Store } from "express-session";
 import { connectBoat, connectValkey } from "../bursts/clients.ts";
 import type { Target } from "../bursts/plan.ts";

@@ -3,7 +3,8 @@ import { beforeEach, describe, expect, onTestFinished, test } from "bun:test";
 import { once } from "node:events";
 import fastifyCookie from "@fastify/cookie";
 import fastifySession from "@fastify/session";
-import { RedisStore } from "connect-redis";
+// Later versions of connect-redis do not accept an ioredis client.
+import { RedisStore } from "connect-redis-8";
 import express from "express";
 import session from "express-session";
 import fastify from "fastify";
