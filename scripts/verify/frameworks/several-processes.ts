@@ -116,6 +116,7 @@ const reloads = 10;
  * when PM2 stops it.
  */
 const webServer = `import { createServer } from "node:http";
+  import { Server } from "node:net";
   import { open } from "rusty-boat/embedded";
   const boat = await open({ data: "./state", shared: true });
   const orders = boat.queue("orders");
@@ -128,7 +129,8 @@ const webServer = `import { createServer } from "node:http";
   );
   server.listen(Number(process.env.PORT), "127.0.0.1", () => process.send("ready"));
   process.on("SIGINT", async () => {
-    await new Promise((resolve) => server.close(resolve));
+    // The HTTP server's own close would drop the connections whose request has not arrived yet.
+    await new Promise((resolve) => Server.prototype.close.call(server, resolve));
     await worker.stop();
     await boat.dispose();
     process.exit();
