@@ -28,26 +28,27 @@ export async function installOnce(
 }
 
 /** Installs packages from conda-forge and returns the environment's folder. */
-export const installConda = (
-  name: string,
-  packages: readonly string[],
-  platform?: string,
-): Promise<string> =>
+export const installConda = (name: string, packages: readonly string[]): Promise<string> =>
   installOnce(name, "micromamba", (prefix) =>
     output([
       ...["micromamba", "create", "--yes", "--prefix", prefix],
       ...["--override-channels", "--channel", "conda-forge"],
-      ...(platform === undefined ? [] : ["--platform", platform]),
       ...packages,
     ]),
   );
 
-/** The major version of Node.js that the checks run on. */
-export const nodeMajor = 26;
-
 /** Installs Node.js and returns the path of its executable. */
 export const installNode = async (): Promise<string> =>
-  join(await installConda(`node-${nodeMajor}`, [`nodejs=${nodeMajor}`]), "bin", "node");
+  join(await installConda("node-26", ["nodejs=26"]), "bin", "node");
+
+/**
+ * Installs Node.js for an emulator, and returns the folder of its executable. It comes from npm,
+ * because neither Debian nor conda-forge has this version for these platforms.
+ */
+export async function installForeignNode(platform: "linux-arm64" | "win-x64"): Promise<string> {
+  const modules = await installPackages([`node-${platform}@26.15.0`], { isForeign: true });
+  return join(modules, `node-${platform}`, "bin");
+}
 
 /**
  * Installs npm packages, given with exact versions, and returns the `node_modules` folder. Set

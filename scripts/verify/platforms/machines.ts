@@ -11,10 +11,10 @@ import { compileExecutable, type Platform } from "../../build/compile.ts";
 import { checkSignature } from "../../build/mac-signature.ts";
 import {
   installConda,
+  installForeignNode,
   installNode,
   installOnce,
   installPackages,
-  nodeMajor,
   unpackDebian,
 } from "../../shared/installs.ts";
 import { temporaryFolder } from "../../shared/leftovers.ts";
@@ -76,6 +76,11 @@ const glibcFunctions = `
   int vsprintf(char *, const char *, __builtin_va_list);
   unsigned arc4random(void) { return random(); }
   int _dl_find_object(void *address, void *result) { return -1; }
+  int __cxa_thread_atexit_impl(void *destructor, void *object, void *library) { return 0; }
+  long strftime_l(char *, long, const char *, void *, void *);
+  long __strftime_l(char *text, long size, const char *format, void *time, void *locale) {
+    return strftime_l(text, size, format, time, locale);
+  }
   int __sprintf_chk(char *text, int flag, long size, const char *format, ...) {
     __builtin_va_list values;
     __builtin_va_start(values, format);
@@ -91,7 +96,7 @@ const linkLibstdcxx = (bun: string, libc: string): Promise<string> =>
     mkdirSync(folder);
     writeFileSync(join(folder, "glibc.c"), glibcFunctions);
     const symbols = await output(["nm", "--dynamic", "--undefined-only", bun]);
-    const used = symbols.match(/\b(_Z|__cxa_(bad|dem|guard|pure)|__dynamic)\w*/g) ?? [];
+    const used = symbols.match(/\b(_Z|__cxa_(bad|dem|guard|pure|thread)|__dynamic)\w*/g) ?? [];
     const archives = ["stdc++", "gcc_eh", "gcc"].map(async (name) =>
       (await output(["gcc", `-print-file-name=lib${name}.a`])).trim(),
     );
@@ -127,19 +132,19 @@ const arm64Row: Row = {
   title: "arm64 in qemu: the executable, Node.js",
   async install() {
     const qemu = join(await installTools(), "usr/bin/qemu-aarch64");
-    const wanted = { architecture: "arm64", packages: ["libc6"], withDependencies: true } as const;
-    const root = await unpackDebian("libc-arm64", wanted);
-    const node = await installConda(
-      `node-${nodeMajor}-arm64`,
-      [`nodejs=${nodeMajor}`],
-      "linux-aarch64",
-    );
+    const wanted = {
+      architecture: "arm64",
+      packages: ["libstdc++6", "libatomic1"],
+      withDependencies: true,
+    } as const;
+    const root = await unpackDebian("libraries-arm64", wanted);
+    const node = await installForeignNode("linux-arm64");
     const bun = await installBun("linux-arm64");
     return async ({ tarball, basePort }) => {
       const machine = {
         ...{ folder: await installPackage(tarball), prefix: [qemu, "-L", root], isEmulated: true },
         executable: [await compileFor("linux-arm64", bun)],
-        runtimes: [[join(node, "bin", "node")]],
+        runtimes: [[join(node, "node")]],
       };
       await runJob(machine, basePort);
     };

@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { scripts, version } from "../../../package.json";
 import { cache } from "../../shared/go-programs.ts";
-import { installConda, installOnce, nodeMajor, unpackDebian } from "../../shared/installs.ts";
+import { installForeignNode, installOnce, unpackDebian } from "../../shared/installs.ts";
 import { endPrograms } from "../../shared/processes.ts";
 import { installPackage, type Machine, type Row, runJob, startCommand, startOn } from "./job.ts";
 import { compileFor, createNamespaces, installBun, launcher, needNamespaces } from "./machines.ts";
@@ -108,10 +108,7 @@ export const windowsRow: Row = {
   async install() {
     await needNamespaces();
     const root = await unpackDebian("wine", { architecture: "amd64", packages });
-    const node = join(
-      await installConda(`node-${nodeMajor}-windows`, [`nodejs=${nodeMajor}`], "win-64"),
-      "node.exe",
-    );
+    const node = join(await installForeignNode("win-x64"), "node.exe");
     const bun = await installBun("win32-x64");
     const prefix = await createPrefix(root);
     return async ({ tarball, basePort }) => {
