@@ -60,8 +60,7 @@ async function withWine(
   try {
     await use(wine);
   } finally {
-    await startOn(host, [...server, "--kill"]).exit();
-    await running.exit();
+    await running.exit("SIGINT");
   }
 }
 
