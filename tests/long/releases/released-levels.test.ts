@@ -37,6 +37,9 @@ import { commandRunner } from "../../support/harness/released-data.ts";
 import { oldestAndNewest } from "../../support/harness/soak.ts";
 import { step } from "../../support/harness/step.ts";
 
+/** The TTL of the completed jobs that have expired since the recording. */
+const defaultKeepIdMs = 300_000;
+
 const basePort = await freePorts();
 const etcdAddress = `127.0.0.1:${basePort + 7}`;
 
@@ -81,7 +84,9 @@ describe.each(oldestAndNewest(recordings))("the files written by $release", (sto
         expect(await (await etcd.logIn("root")).allKeys()).toEqual({ kvs, count: `${kvs.length}` });
         const { items } = JSON.parse(await run("client lease ls --json"));
         expect(items).toMatchObject(
-          recorded.leases.map(({ remainingMs, leftMs, ...lease }) => lease),
+          recorded.leases
+            .filter(({ ttlMs }) => expired.length === 0 || ttlMs !== defaultKeepIdMs)
+            .map(({ remainingMs, leftMs, ...lease }) => lease),
         );
       });
 
