@@ -22,8 +22,7 @@ const mib = 2 ** 20;
  */
 const overheads = {
   process: { bytesMin: 152 * mib, baseBytes: 108 * mib },
-  thread: { bytesMin: 62 * mib, baseBytes: 62 * mib },
-  threadOnBun: { bytesMin: 67 * mib, baseBytes: 67 * mib },
+  thread: { bytesMin: 67 * mib, baseBytes: 67 * mib },
 } as const;
 /**
  * A busy thread needs more than its amount in `overheads`, but its quota must not be lower than at
@@ -31,10 +30,10 @@ const overheads = {
  */
 const threadBorrowedBytes = 5 * mib;
 /**
- * With many small keys, a thread on Bun also needs this much for compiled code and for partly used
- * pages. The store counts it as a surcharge, which does not affect what fitted at lower levels.
+ * With many small keys, a thread also needs this much for compiled code and for partly used pages.
+ * The store counts it as a surcharge, which does not affect what fitted at lower levels.
  */
-const bunThreadSurchargeBytes = 8 * mib;
+const threadSurchargeBytes = 8 * mib;
 const overheadPerStoreByte = 1 / 5;
 /** Bytes of memory for each byte of the history, whose changes have a row besides their records. */
 const memoryPerHistoryByte = 1.25;
@@ -107,8 +106,6 @@ export function budgetsFor(machine: {
    * node may add to the application's memory use.
    */
   readonly isEmbedded?: boolean | undefined;
-  /** Whether the runtime is Bun, whose threads need more memory. Defaults to this process's. */
-  readonly isOnBun?: boolean;
 }): Budgets {
   const share = Math.max(mib, wholeMib(Math.min(machine.memoryBytes, machine.diskBytes) / 32));
   const logBytes = Math.min(defaultSnapshotSettings.everyBytes, share);
@@ -126,8 +123,7 @@ export function budgetsFor(machine: {
   // `pendingBytes` is counted twice, because the client streams can buffer an equal amount.
   const budgetBytes = poolBytes + 2 * pendingBytes + memoryPerHistoryByte * historyBytes;
   const host = machine.isEmbedded === true ? "thread" : "process";
-  const { isOnBun = process.versions.bun !== undefined } = machine;
-  const { bytesMin, baseBytes } = overheads[host === "thread" && isOnBun ? "threadOnBun" : host];
+  const { bytesMin, baseBytes } = overheads[host];
   const roomBytes = Math.min(
     machine.memoryBytes - budgetBytes - bytesMin,
     (machine.memoryBytes - budgetBytes - baseBytes) / (1 + overheadPerStoreByte),
@@ -157,7 +153,7 @@ export function budgetsFor(machine: {
     segmentBytes: Math.min(machine.segmentBytesMax, share),
     // Raising the level must never lower the quota.
     storeBytes: quotaWithin(Math.max(roomBytes, earlierRoomBytes)),
-    surchargeBytes: host === "thread" && isOnBun ? bunThreadSurchargeBytes : 0,
+    surchargeBytes: host === "thread" ? threadSurchargeBytes : 0,
     earlierStoreBytes: quotaWithin(earlierRoomBytes),
   };
 }

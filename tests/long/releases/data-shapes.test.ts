@@ -27,7 +27,6 @@ const settings = {
   diskBytes: 2 ** 40,
   segmentBytesMax: 64 << 20,
   isEmbedded: true,
-  isOnBun: true,
 };
 const disk = { roomBytes: 2 ** 40, snapshotBytes: 0 };
 const capacity = capacityOf(budgetsFor(settings), disk);

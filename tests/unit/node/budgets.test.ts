@@ -188,24 +188,17 @@ test.each([
   expect(budgets(memoryMib).storeBytes / 495).toBeGreaterThan(jobs);
 });
 
-test("the smallest embedded node has a larger quota on Node.js than on Bun", () => {
+test("the smallest embedded node has a quota of 32 MiB", () => {
   const machine = { memoryBytes: 128 * mib, diskBytes: Infinity, segmentBytesMax: mib };
-  const quotaOn = (isOnBun: boolean) =>
-    budgetsFor({ ...machine, isEmbedded: true, isOnBun }).storeBytes / mib;
-  expect([false, true].map(quotaOn)).toEqual([36, 32]);
+  expect(budgetsFor({ ...machine, isEmbedded: true }).storeBytes).toBe(32 * mib);
 });
 
-test("only an embedded node on Bun asks for a surcharge, and only at level 6", () => {
-  const surchargeOf = (isEmbedded: boolean, isOnBun: boolean, level: number) => {
+test("only an embedded node asks for a surcharge, and only from level 6 on", () => {
+  const surchargeOf = (isEmbedded: boolean, level: number) => {
     const machine = { memoryBytes: 256 * mib, diskBytes: Infinity, segmentBytesMax: mib };
-    const own = budgetsFor({ ...machine, isEmbedded, isOnBun });
+    const own = budgetsFor({ ...machine, isEmbedded });
     return capacityOf(own, { roomBytes: Infinity, snapshotBytes: 0 }, level).surchargeBytes;
   };
-  expect(surchargeOf(true, true, 6)).toBe(8 * mib);
-  const others = [
-    surchargeOf(true, true, 5),
-    surchargeOf(true, false, 6),
-    surchargeOf(false, true, 6),
-  ];
-  expect(others).toEqual([undefined, undefined, undefined]);
+  expect(surchargeOf(true, 6)).toBe(8 * mib);
+  expect([surchargeOf(true, 5), surchargeOf(false, 6)]).toEqual([undefined, undefined]);
 });
