@@ -29,6 +29,9 @@ export async function writeLevel10Queues(boat: Boat, part: string): Promise<void
   expect(await queue.add("again", { id: "reused" })).toMatchObject({ added: true });
   await queue.add("old", { coalesce, name: "update" });
   await queue.add("new", { coalesce, name: "remove" });
+  // Only a schedule whose runs may overlap has a plain trigger, and that is no longer the default.
+  const schedule = { everyMs: 25 * yearMs, overlap: "allow" } as const;
+  await boat.queue(`${part}-overlapping`).repeat("rare", "rare", schedule);
 }
 
 /** `named` must have a quota of `quotaBytes` on the queue, and no other data. */
