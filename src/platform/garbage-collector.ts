@@ -315,7 +315,6 @@ export const garbageCollector = new GarbageCollector({
   collect: process.versions.bun === undefined ? collectorOnNode() : collectOnBun,
   collectYoung:
     isMainThread && process.versions.bun !== undefined ? () => Bun.gc(false) : undefined,
-  // Older versions of Bun do not have this function.
   setJitScale: process.versions.bun === undefined ? undefined : Bun.unsafe.setJITPolicy,
 });
 

@@ -4,8 +4,8 @@
  * frozen, the client would never retry a request or renew its locks.
  *
  * Most test runners replace the global functions, so it is usually enough to save the originals.
- * However, the functions may have been replaced before this module was loaded, and Bun freezes even a
- * saved `performance.now`. In these two cases the timers use `Atomics.waitAsync`, which no test
+ * However, the functions may have been replaced before this module was loaded, and Bun freezes even
+ * a saved `performance.now`. In these two cases the timers use `Atomics.waitAsync`, which no test
  * runner fakes. The clock then advances by counting the completed waits.
  */
 

@@ -30,7 +30,7 @@ export const wrapKeyPair = (pair: {
 }): EphemeralKey => ({
   publicKey: asUint8Array(pair.publicKey).slice(-publicKeyBytes),
   agree(remotePublicKey) {
-    // Node.js 20 imports a JSON Web Key several times faster than a DER-encoded key.
+    // Node.js imports a JSON Web Key twice as fast as a DER-encoded key.
     const key = { kty: "OKP", crv: "X25519", x: toBase64Url(remotePublicKey) };
     try {
       const publicKey = createPublicKey({ key, format: "jwk" });
