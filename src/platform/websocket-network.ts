@@ -110,8 +110,7 @@ type LinkEvents = {
 
 /**
  * Wraps one WebSocket and reports its failure in a uniform way. Depending on the runtime, a failure
- * can surface as an exception, an `error` event, a `close` event or both events. For example,
- * Node.js 22 emits no `close` if the connection is refused.
+ * can surface as an exception, an `error` event, a `close` event or both events.
  */
 class Link {
   readonly #socket: WebSocket | null = null;
