@@ -3,7 +3,15 @@
  * available runtime and test runner.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { cpSync, existsSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import {
+  cpSync,
+  existsSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { entryPoints } from "../../../scripts/build/declarations.ts";
 import { embeddedExamples } from "../../../scripts/shared/application.ts";
@@ -232,6 +240,13 @@ for (const [name, runtime] of Object.entries({ Bun: process.execPath, "Node.js":
       expect(await run([runtime!, "-e", countsWorkerModules("from-file")])).toBe("0\n");
     },
   );
+
+test("the package contains the embedded worker's code for Node.js once", () => {
+  const installed = join(folder, "node_modules", "rusty-boat");
+  const files = readdirSync(installed).filter((file) => file.startsWith("embedded-worker"));
+  const hasCode = (file) => readFileSync(join(installed, file), "utf8").includes("class HeldNode");
+  expect(files.filter(hasCode)).toEqual(["embedded-worker.cjs"]);
+});
 
 test.skipIf(node === null)(
   "if the package is in an archive, the embedded worker starts from the string",
