@@ -77,10 +77,12 @@ const conditions = ["rusty-boat-package"];
 
 /**
  * The embedded node's worker code for Node.js, as a string. src/embedded/start-packaged-worker.ts
- * starts the worker from either this module or one of `workerFiles`. The file for Node.js only
- * loads this module's code, so that the package contains it once.
+ * starts the worker from either this module or one of `workerFiles`.
  */
 const workerModule = "embedded-worker.cjs";
+
+/** The worker's file for Node.js. It runs the string, so that the package contains the code once. */
+const workerLoader = `require("node:vm").compileFunction(require("./${workerModule}"), ["require"])(require);\n`;
 
 /**
  * The backup code, which src/embedded/backup/load-packaged.ts loads if the `backup` option is set.
@@ -143,7 +145,7 @@ try {
   writeDocuments();
   write(workerModule, `module.exports = ${workerLiteral()};\n`);
   write(workerFiles.bun, workerCode.bun);
-  write(workerFiles.node, workerLoader());
+  write(workerFiles.node, workerLoader);
   write(backupModule, await bundleLazyModule("embedded/backup/node-backup"));
   write(ageModule, await bundleLazyModule("backup/encryption/age"));
   for (const path of Object.values(entryPoints)) await writeEntryPoint(path);
@@ -211,20 +213,6 @@ function toAscii(code: string): string {
 function workerLiteral(): string {
   const named = `${workerCode.node}//# sourceURL=rusty-boat/${workerModule}\n`;
   return `\`${named.replaceAll(/[\\`]|\$(?=\{)/g, "\\$&")}\``;
-}
-
-/**
- * Returns a program that runs the code in `workerLiteral`. It reads the module as text, because
- * `require` would keep the module's source in memory beside the code.
- */
-function workerLoader(): string {
-  return `"use strict";
-const filename = __dirname + "/${workerModule}";
-const text = require("node:fs").readFileSync(filename, "utf8");
-const literal = text.slice(text.indexOf("\`") + 1, text.lastIndexOf("\`"));
-const code = literal.replaceAll(/\\\\(.)/g, "$1");
-require("node:vm").compileFunction(code, ["require"], { filename })(require);
-`;
 }
 
 async function writeEntryPoint(path: string): Promise<void> {

@@ -249,6 +249,23 @@ test("the package contains the embedded worker's code for Node.js once", () => {
 });
 
 test.skipIf(node === null)(
+  "the embedded worker starts after a minifier has rewritten the module with its code",
+  async () => {
+    const application = temporaryFolder();
+    const copy = join(application, "node_modules", "rusty-boat");
+    cpSync(join(folder, "node_modules", "rusty-boat"), copy, {
+      recursive: true,
+      dereference: true,
+    });
+    const module = join(copy, "embedded-worker.cjs");
+    writeFileSync(module, `module.exports=${JSON.stringify(require(module))}`);
+    const program = join(application, "main.cjs");
+    writeFileSync(program, countsWorkerModules("rewritten"));
+    expect(await run([node!, program])).toBe("0\n");
+  },
+);
+
+test.skipIf(node === null)(
   "if the package is in an archive, the embedded worker starts from the string",
   async () => {
     const inArchive = 'require("node:fs").statfsSync = () => { throw new Error("ENOTDIR"); };';
