@@ -27,6 +27,7 @@ export const releaseNames = [
   "af227e35",
   "5338acee",
   "48e16b34",
+  "fa4d823b",
 ] as const;
 export type ReleaseName = (typeof releaseNames)[number];
 
@@ -47,6 +48,7 @@ const releasedCommits: Readonly<Record<ReleaseName, string>> = {
   af227e35: "af227e357783cccdf500841d459f58b93a43d607",
   "5338acee": "5338acee11c57ea3bffc95381b3b1947e5d2782f",
   "48e16b34": "48e16b341bf3d579bab93d608e6563052809c79c",
+  fa4d823b: "fa4d823b22513f35bf87d2e33efa9097b6ed469f",
 };
 
 export type Release = {

@@ -49,8 +49,8 @@ export const operatorRestoreLevel: FeatureLevel = featureLevel(10);
 export const floorLevel: FeatureLevel = featureLevel(8);
 
 /**
- * The highest level that the previous release supports. A cluster raises itself no further, so that
- * a rollback stays possible until the operator runs `cluster upgrade`.
+ * The highest level that the releases before `latestLevel` support. A cluster raises itself no
+ * further, so that a rollback stays possible until the operator runs `cluster upgrade`.
  */
 export const previousReleaseLevel: FeatureLevel = featureLevel(9);
 

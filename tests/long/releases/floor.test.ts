@@ -5,7 +5,7 @@
 import { afterEach, beforeAll, describe, expect, test } from "bun:test";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
-import { buildRelease, lastRelease } from "../../../scripts/shared/releases.ts";
+import { buildRelease } from "../../../scripts/shared/releases.ts";
 import { open } from "../../../src/embedded.ts";
 import { connect } from "../../../src/index.ts";
 import {
@@ -27,10 +27,12 @@ import { step } from "../../support/harness/step.ts";
 const basePort = await freePorts();
 /** A release that cannot talk to this one. It leaves its cluster at level 5. */
 const oldRelease = "ea85b51c";
+/** The release of `previousReleaseLevel`. It serves clients below the floor. */
+const previousRelease = "48e16b34";
 
 beforeAll(buildExecutable);
 
-describe.skipIf(lacksRelease(oldRelease) || lacksRelease(lastRelease))(
+describe.skipIf(lacksRelease(oldRelease) || lacksRelease(previousRelease))(
   "a cluster at level 5",
   () => {
     let cluster: ReturnType<typeof mixedCluster>;
@@ -63,7 +65,7 @@ describe.skipIf(lacksRelease(oldRelease) || lacksRelease(lastRelease))(
       );
 
     test("is upgraded one node at a time with a member down, and rolled back", async () => {
-      const previous = (await buildRelease(lastRelease)).executable;
+      const previous = (await buildRelease(previousRelease)).executable;
       await writeOldCluster();
       for (const id of [1, 2]) cluster.start(id, previous);
       await expectClient(previous, "put size 1");
@@ -92,7 +94,7 @@ describe.skipIf(lacksRelease(oldRelease) || lacksRelease(lastRelease))(
     });
 
     test("lets an embedded node use the floor's features beside the previous release", async () => {
-      const previous = (await buildRelease(lastRelease)).executable;
+      const previous = (await buildRelease(previousRelease)).executable;
       await writeOldCluster();
       for (const id of [1, 2]) cluster.start(id, previous);
       await expectClient(previous, "put size 1");
@@ -152,7 +154,7 @@ describe.skipIf(lacksRelease(oldRelease) || lacksRelease(lastRelease))(
       ];
       expect(await runProgram(executable, words)).toMatchObject({ exit: 0 });
       const { open: openPrevious } = await import(
-        join((await buildRelease(lastRelease)).library!, "embedded.js")
+        join((await buildRelease(previousRelease)).library!, "embedded.js")
       );
       await using boat = await openPrevious({ data: out });
       expect((await boat.get("color"))?.text()).toBe("blue");

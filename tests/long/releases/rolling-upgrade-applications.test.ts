@@ -10,7 +10,8 @@ import { waitUntilHealthy } from "../../../scripts/shared/etcd-servers.ts";
 import { buildRelease, lastRelease } from "../../../scripts/shared/releases.ts";
 import { open } from "../../../src/embedded.ts";
 import { type Boat, connect } from "../../../src/index.ts";
-import { latestLevel, previousReleaseLevel } from "../../../src/machine/feature-level.ts";
+import { latestLevel } from "../../../src/machine/feature-level.ts";
+import { recordings } from "../../support/harness/application-data.ts";
 import { EtcdJson } from "../../support/harness/etcd-json.ts";
 import { keepCalling, mixedCluster } from "../../support/harness/mixed-cluster.ts";
 import { freePorts } from "../../support/harness/ports.ts";
@@ -35,7 +36,7 @@ type Release = {
 };
 
 describe.skipIf(lacksRelease(lastRelease))("a cluster running the last release", () => {
-  const level = previousReleaseLevel;
+  const { level } = recordings.at(-1)!;
   const hasLowerLevel = level < latestLevel;
   const cluster = mixedCluster(basePort, ["--snapshot-every", "100"]);
   const { url, secretFile, run } = cluster;

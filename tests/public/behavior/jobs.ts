@@ -291,7 +291,6 @@ test.alone("a worker keeps finding jobs after the store has been compacted", asy
 });
 
 test("an ID is free once `keepIdMs` has passed, even without a worker", async (t) => {
-  t.wrongResult(["48e16b34"], "Only a worker freed the ID, so the new job was dropped.");
   const queue = t.boat.queue("q");
   await queue.add(1, { id: "report", keepIdMs: 300 });
   const worker = await queue.work(() => undefined);
@@ -301,7 +300,6 @@ test("an ID is free once `keepIdMs` has passed, even without a worker", async (t
 });
 
 test("a coalesced job runs under the last name, and replaces its key's failed job", async (t) => {
-  t.wrongResult(["48e16b34"], "It kept the first name, and a retry ran the outdated job last.");
   const queue = t.boat.queue("q");
   const failing = await queue.work(() => Promise.reject(new Error()), { attempts: 1, ...silent });
   await errorOf(queue.result((await queue.add(1, { coalesce: "doc" })).id));
@@ -313,7 +311,6 @@ test("a coalesced job runs under the last name, and replaces its key's failed jo
 });
 
 test("a copy of a job has all its fields", async (t) => {
-  t.wrongResult(["48e16b34"], "`isLastAttempt`, `addedAt` and `snoozes` were not enumerable.");
   const queue = t.boat.queue("q");
   const job = { id: "a", name: "mail", group: "acme" };
   await queue.add(1, job);

@@ -55,7 +55,6 @@ test("a failed condition throws an error that contains the current revision", as
 });
 
 test("a condition that is undefined is an error, and nothing is written", async (t) => {
-  t.wrongResult("The write was unconditional.");
   await t.boat.put("k", "kept");
   const missing = undefined as never;
   for (const call of [
@@ -79,13 +78,11 @@ test("of two clients that have read a missing key, one wins the compare-and-swap
 });
 
 test("a signal in place of the options is an error", async (t) => {
-  t.wrongResult("The signal was ignored, and the aborted write was applied.");
   const error = await errorOf(t.boat.put("k", "", AbortSignal.abort() as never));
   expect([error.code, await t.boat.get("k")]).toEqual(["invalid-argument", null]);
 });
 
 test("a Buffer inside a JSON value is an error", async (t) => {
-  t.wrongResult("It was read back as a plain object.");
   const file = Buffer.from("hi");
   const load = (value: object) => () =>
     t.boat.cache("c").getOrLoad("k", () => value, { ttlMs: 1e5 });
@@ -94,7 +91,6 @@ test("a Buffer inside a JSON value is an error", async (t) => {
 });
 
 test("a namespace whose prefix would cover its neighbors needs `widePrefixes`", async (t) => {
-  t.wrongResult("The namespace tenant/1 listed and deleted the keys of tenant/12.");
   await t.boat.put("tenant/12/order", "");
   for (const prefix of ["tenant/1", "tenant", "müller", "租户"])
     expect(await errorOf(() => t.boat.namespace(prefix))).toMatchObject({
@@ -106,7 +102,6 @@ test("a namespace whose prefix would cover its neighbors needs `widePrefixes`", 
 });
 
 test("a copy of a result has all of its fields", async (t) => {
-  t.wrongResult("`resetMs`, `changedAt` and a mirrored entry's `value` were not enumerable.");
   const limit = await t.boat.rateLimit("api", { limit: 5, windowMs: 60_000 });
   expect(JSON.parse(JSON.stringify(limit)).resetMs).toBeGreaterThan(0);
   await t.boat.put("k", { a: 1 });
@@ -116,7 +111,6 @@ test("a copy of a result has all of its fields", async (t) => {
 });
 
 test("an increment gives its TTL to a permanent counter, but keeps a TTL or a lease", async (t) => {
-  t.wrongResult("A counter that had been reset with `put` never expired.");
   const [ttlMs, hourMs] = [600_000, 3_600_000];
   const lease = await t.boat.lease({ ttlMs: hourMs });
   const increments = {
@@ -153,7 +147,6 @@ test("a delete with ifRevision deletes only that version", async (t) => {
 test.alone(
   "a list carries the store's revision, even when empty, and is still a plain array",
   async (t) => {
-    t.wrongResult("A copy of an entry lacked `changedAt`.");
     const changedAt = expect.any(Number);
     const first = await t.boat.put("a", "1");
     const { revision } = await t.boat.put("b", "2");

@@ -31,7 +31,6 @@ test("a lock that is already held fails immediately with waitMs 0, and otherwise
 });
 
 test.simulated("without a quorum, a free lock fails with the outage's error", async (t) => {
-  t.wrongResult("It failed with `not-acquired`, so every instance skipped the work.");
   await t.other.lock("taken");
   expect((await errorOf(t.boat.lock("taken", { waitMs: 0 }))).code).toBe("not-acquired");
   const leader = (await t.boat.status()).leader!;

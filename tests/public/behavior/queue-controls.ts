@@ -8,7 +8,6 @@ const odd = "ü~%/";
 const idsOf = (jobs: readonly { id: string }[]) => jobs.map(({ id }) => id);
 
 test("`setLimits` replaces all limits, and `limits` and `summary` report them", async (t) => {
-  t.wrongResult("Even without `merge: false`, the omitted limits were removed.");
   const queue = t.boat.queue("q");
   const limits = { running: 20, runningPerGroup: 2, rate: { jobs: 10, windowMs: 1000 } };
   await queue.setLimits(limits);
@@ -31,7 +30,6 @@ test("`setLimits` replaces all limits, and `limits` and `summary` report them", 
 });
 
 test("a paused group starts no jobs, even after the queue is resumed, while other groups continue", async (t) => {
-  t.wrongResult(["48e16b34"], "A group's `bytes` was not enumerable.");
   const queue = t.boat.queue("q");
   await queue.pause({ group: odd });
   const seen = await collect(queue);

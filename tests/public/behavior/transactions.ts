@@ -103,7 +103,6 @@ const compact = async (t: Context): Promise<void> =>
   await t.other.compact((await t.other.put("unrelated", "")).revision);
 
 test.alone("a compaction between two reads is no conflict", async (t) => {
-  t.wrongResult("Other traffic made a slow callback run again and again.");
   for (const key of ["a", "list/1"]) await t.boat.put(key, "old");
   let runs = 0;
   const seen = await t.boat.transact(async (tx) => {

@@ -104,10 +104,7 @@ export async function compareWithSuite(): Promise<{
   const setups = comparedSetups;
   const current = await runSuite({ suite: root, build: lastRelease, setups });
   const { tree } = await buildRelease(lastRelease);
-  // The copy of 0.11.0 grows its cluster without `bootstrap: false`, against its own manual and the
-  // first upgrade step, so that setup cannot start.
-  const startable = setups.filter((setup) => setup !== "grown");
-  const released = await runSuite({ suite: tree, build: null, setups: startable });
+  const released = await runSuite({ suite: tree, build: null, setups });
   return {
     passedCount: current.filter((result) => !hasFailed(result)).length,
     differences: [

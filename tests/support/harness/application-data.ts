@@ -38,6 +38,7 @@ export const recordings: readonly Recording[] = [
   { level: 7, release: "b07268c6", folder: join(fixturesFolder, "level-7") },
   { level: 8, release: "af227e35", folder: join(fixturesFolder, "level-8") },
   { level: 9, release: "48e16b34", folder: join(fixturesFolder, "level-9") },
+  { level: 10, release: "fa4d823b", folder: join(fixturesFolder, "level-10") },
 ];
 
 /** The secret of the cluster in the fixtures. The cluster's named keys are derived from it. */

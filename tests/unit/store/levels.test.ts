@@ -64,6 +64,8 @@ const releasedKinds = [
   "",
   "",
   "",
+  "",
+  "cache-check",
 ];
 const declaredLevels = [levelTable.operations, levelTable.commands].flatMap(Object.entries);
 
