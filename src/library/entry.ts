@@ -221,11 +221,14 @@ export function decodedEntry(
  * @internal Converts a page of keys to the value that `list` returns. If the page includes values,
  * each item is a full `Entry`.
  */
-export function toListed(page: {
-  readonly items: readonly KeyVersion[];
-  readonly revision: number;
-  readonly hasMore: boolean;
-}): Listed<ListedKey> {
+export function toListed(
+  page: {
+    readonly items: readonly KeyVersion[];
+    readonly revision: number;
+    readonly hasMore: boolean;
+  },
+  showsMore = false,
+): Listed<ListedKey> {
   const items: ListedKey[] = page.items.map((item) =>
     item.value === null
       ? withTimes({ key: decodeKey(item.key), revision: item.revision }, item)
@@ -233,7 +236,10 @@ export function toListed(page: {
   );
   // Two calls take half as long as one of `Object.defineProperties`.
   Object.defineProperty(items, "revision", { value: page.revision });
-  return Object.defineProperty(items, "hasMore", { value: page.hasMore }) as Listed<ListedKey>;
+  return Object.defineProperty(items, "hasMore", {
+    value: page.hasMore,
+    enumerable: showsMore,
+  }) as Listed<ListedKey>;
 }
 
 /** @internal */

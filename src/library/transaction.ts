@@ -99,7 +99,8 @@ export type TxnStep =
 
 /**
  * A transaction step that reads one page of a range, up to 1,000 keys and 1 MiB. `hasMore` in its
- * result is true if the range has more keys.
+ * result is true if the range has more keys. If the page size has cut the result off, `hasMore` is
+ * enumerable, so that a log shows it.
  */
 export type TxnListStep = { readonly list: Range; readonly limit?: number };
 
@@ -386,7 +387,12 @@ function encodeEach<Part, Encoded extends Compare | TxnOperation>(
 
 function toResult(step: TxnOperation, reply: TxnOperationReply) {
   if (reply.kind === "found" && step.kind === "get") return entryAt(step.key, reply);
-  if (reply.kind === "listed") return toListed({ ...reply, hasMore: reply.continueAfter !== null });
+  if (reply.kind === "listed" && step.kind === "list") {
+    const hasMore = reply.continueAfter !== null;
+    // The rest cannot be read later, because the step saw the store in the middle of a transaction.
+    const isLimited = reply.items.length === step.limit && step.limit < storeLimits.listKeysMax;
+    return toListed({ ...reply, hasMore }, hasMore && !isLimited);
+  }
   if (reply.kind === "admitted") {
     const { remaining, retryAfterMs, resetMs } = reply;
     const allowed = retryAfterMs === 0;

@@ -37,7 +37,7 @@ export const busyTasks: Readonly<Record<string, BusyTask>> = {
   },
   "200 calls of `groups`": {
     calls: () => 200,
-    call: (boat) => boat.queue("bulk").groups(),
+    call: (boat) => boat.queue("bulk").groups({ limit: 100 }),
   },
   "20 workers for 5 s": {
     calls: () => 20,

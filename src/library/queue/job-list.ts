@@ -1,7 +1,7 @@
 /**
- * Implements `Queue.list`, which returns a page of the jobs in one state. The jobs in a state can
- * be spread over several key ranges. This module reads at most one page of keys from each range and
- * merges the results.
+ * Implements `Queue.list`, which returns the jobs in one state. The jobs in a state can be spread
+ * over several key ranges. This module reads one page of keys from each range at a time, and merges
+ * the results.
  */
 import { parseTimedName, parseWaiting, timedNameKey } from "../../operations/queues/queue-keys.ts";
 import { formatRank } from "../../operations/queues/timed-steps.ts";
@@ -37,15 +37,15 @@ export type JobListOptions = CallOptions & {
   readonly state: JobState;
   /** Lists only the jobs in this group. */
   readonly group?: string;
-  /** The maximum number of jobs to return, up to 1,000. Default: 100. */
+  /** The maximum number of jobs to return, up to 1,000. Default: no limit. */
   readonly limit?: number;
   /** The cursor to continue from: pass `next` from the previous page. */
   readonly after?: string | undefined;
 };
 
 /**
- * A page of jobs. Pass `next` as `after` to get the following page. `next` is absent on the last
- * page.
+ * The jobs in one state. If `limit` has cut the list off, pass `next` as `after` to get the
+ * following page. Otherwise, `next` is absent.
  */
 export type JobList<Data = unknown, Result = unknown> = JobInfo<Data, Result>[] & {
   readonly next?: string;
@@ -72,7 +72,7 @@ type Source = Range & {
 
 type Reader = { readonly boat: KeyCalls; readonly keys: QueueKeys; readonly at: ReadOptions };
 
-const limitMax = 1000;
+const pageJobsMax = 1000;
 /**
  * The page size when scanning for one group's running or completed jobs, which are not indexed by
  * group.
@@ -97,7 +97,7 @@ export async function listJobs(
   const call = "list";
   const boat = calls.root;
   checkOptions(options, ["state", "group", "limit", "after", ...callOptions], call);
-  const { state, group: _group, limit = 100, after = "", ...limits } = options;
+  const { state, group: _group, limit = Number.POSITIVE_INFINITY, after = "", ...limits } = options;
   const group = checkSelectedGroup(options, call);
   checkValue(
     state,
@@ -107,7 +107,7 @@ export async function listJobs(
   );
   const isPosition = typeof after === "string" && after.length <= positionLengthMax;
   checkValue(after, isPosition, "`after` must be the `next` value from the previous page", call);
-  checkCount(limit, { call, name: "limit" }, limitMax);
+  checkCount(options.limit, { call, name: "limit" }, pageJobsMax);
   if (state === "waiting" || (group !== undefined && (state === "delayed" || state === "failed")))
     return await listFromIndex(calls, keys, { state, group, limit, after }, limits);
   return await atOneRevision({}, async () => {
@@ -122,7 +122,8 @@ export async function listJobs(
     const isReversed = state === "failed" || state === "completed";
     const jobs: JobInfo[] = [];
     for (let position = after; ;) {
-      const wanted = group === undefined ? limit - jobs.length : searchedPageJobs;
+      const wanted =
+        group === undefined ? Math.min(limit - jobs.length, pageJobsMax) : searchedPageJobs;
       const page = await mergedPage(reader, sources, {
         after: position,
         limit: wanted + 1,
@@ -153,8 +154,9 @@ type IndexedPage = {
 };
 
 /**
- * Lists jobs from the node's in-memory index (store/queues/select-jobs.ts). The node may return
- * fewer jobs than requested, so filling the page can take several requests.
+ * Lists jobs from the node's in-memory index (store/queues/select-jobs.ts). This can take several
+ * requests, each of which sees the current revision. A job that is requeued between two of them is
+ * listed only once.
  */
 async function listFromIndex(
   calls: QueueCalls,
@@ -167,7 +169,7 @@ async function listFromIndex(
   let next: string | null = encodeKey(after);
   while (next !== null && entries.length < limit) {
     const page: QueryReply<typeof state> = await calls.root.queryQueue(
-      { ...query, after: next, limit: limit - entries.length },
+      { ...query, after: next, limit: Math.min(limit - entries.length, pageJobsMax) },
       options,
     );
     for (const item of page.items) entries.push(entryOf({ ...item, value: item.value! }));
@@ -182,7 +184,8 @@ async function listFromIndex(
     // node replied.
     return { ...describeJob(keys, { place: "queued", entry, record }, now), state };
   });
-  return next === null ? jobs : withNext(jobs, decodeKey(next));
+  const distinct = [...new Map(jobs.map((job) => [job.id, job])).values()];
+  return next === null ? distinct : withNext(distinct, decodeKey(next));
 }
 
 async function sourcesOf(

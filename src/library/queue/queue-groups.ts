@@ -1,23 +1,39 @@
 /** Reports a queue's groups and its space usage, using the index that nodes keep in memory. */
 
 import { formatBytes } from "../../base/byte-size.ts";
+import { rangeOf } from "../../base/bytes.ts";
 import { type Advice, formatAdvice } from "../../base/command-line.ts";
 import { withFlags } from "../../base/data-flag.ts";
 import { formatJson, toSafeMessage } from "../../base/safe-message.ts";
 import { storeLimits } from "../../operations/limits.ts";
-import { parseGroup, queuesPrefix } from "../../operations/queues/queue-keys.ts";
+import { jobBytes, noGroup, parseIndexedKey } from "../../operations/queues/indexed-keys.ts";
+import {
+  isGroupOfSchedule,
+  parseGroup,
+  type QueueKeyKind,
+  queuesPrefix,
+  timeOfStamp,
+} from "../../operations/queues/queue-keys.ts";
 import { decodeLimits } from "../../operations/queues/queue-limits.ts";
 import { totalBytes } from "../../operations/queues/queue-operations.ts";
 import { explainUsage } from "../../operations/queues/queue-usage.ts";
 import { checkCount, checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions } from "../calls.ts";
-import { decodeKey, encodeKey } from "../entry.ts";
+import { decodeKey, type Entry, encodeKey } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Query } from "../queue-requests.ts";
+import { atOneRevision } from "../reads.ts";
 import type { Host } from "../recipes/host.ts";
 import { encodeGroup } from "./job-selector.ts";
-import { isFullError, keysOfQueue, type QueueCalls, type QueueKeys } from "./jobs.ts";
-import { readPause } from "./pauses.ts";
+import {
+  isFullError,
+  keysOfQueue,
+  presentRevision,
+  type QueueCalls,
+  type QueueKeys,
+} from "./jobs.ts";
+import { pauseStateOf, readPause } from "./pauses.ts";
+import { readQueueTime } from "./queue-time.ts";
 
 /** The job counts and pause state of one group. */
 export type GroupInfo = {
@@ -36,7 +52,7 @@ export type GroupInfo = {
 
 /** Options for `groups`. */
 export type GroupListOptions = CallOptions & {
-  /** The maximum number of groups to return, up to 1,000. Default: 100. */
+  /** The maximum number of groups to return, up to 1,000. Default: no limit. */
   readonly limit?: number;
 };
 
@@ -48,10 +64,68 @@ export async function listGroups(
 ): Promise<GroupInfo[]> {
   const call = "groups";
   checkOptions(options, ["limit", ...callOptions], call);
-  const { limit = 100, ...limits } = options;
-  checkCount(limit, { call, name: "limit" }, storeLimits.listKeysMax);
+  const { limit: wanted, ...limits } = options;
+  const limit = checkCount(wanted, { call, name: "limit" }, storeLimits.listKeysMax);
   const groups = await queryGroups(root, { prefix: encodeKey(keys.all), limit }, limits);
+  if (wanted === undefined && groups.length === limit)
+    return await atOneRevision({}, () => scanGroups(root, keys, limits));
   return await Promise.all(groups.map((info) => withEndOfPause(root, keys, info, limits)));
+}
+
+type GroupTally = { -readonly [Field in keyof GroupInfo]: GroupInfo[Field] };
+
+const emptyGroup = (group: string): GroupTally => ({
+  group,
+  waiting: 0,
+  delayed: 0,
+  running: 0,
+  failed: 0,
+  isPaused: false,
+  bytes: 0,
+});
+
+/**
+ * The kinds of key that can belong to a group. The completed jobs under `id/` come last, because
+ * they count only for a group that is listed.
+ */
+const groupKeyKinds = ["grouped", "groupedRunning", "failed", "pausedGroup", "id"] as const;
+
+/**
+ * Computes all groups from the queue's keys, as the index does (store/queues/queries.ts). A query of
+ * the index has no cursor, so it cannot return more than one page of groups.
+ */
+async function scanGroups(
+  root: KeyCalls,
+  keys: QueueKeys,
+  options: CallOptions,
+): Promise<GroupInfo[]> {
+  const read = { ...options, at: await presentRevision(root, keys.all, options) };
+  const now = await readQueueTime(root, keys, options);
+  const limits = decodeLimits((await root.get(keys.limits, read))?.bytes);
+  const groups = new Map<string, GroupTally>();
+  const count = (kind: QueueKeyKind, entry: Entry): void => {
+    const key = encodeKey(entry.key);
+    const indexed = parseIndexedKey(encodeKey(keys.name), kind, key, rangeOf(entry.bytes));
+    if (indexed === null || indexed.group === noGroup || isGroupOfSchedule(indexed.group)) return;
+    const isListed = indexed.kind !== "completed" || limits.bytesPerGroup !== undefined;
+    if (isListed && !groups.has(indexed.group))
+      groups.set(indexed.group, emptyGroup(parseGroup(decodeKey(indexed.group))));
+    const group = groups.get(indexed.group);
+    if (group === undefined) return;
+    if (indexed.kind === "paused") Object.assign(group, pauseStateOf(entry));
+    else group.bytes += jobBytes(key.length, entry.bytes.length);
+    if (indexed.kind === "queued") {
+      const isDelayed = indexed.part === "later" && timeOfStamp(indexed.stamp) > now.realTime;
+      group[isDelayed ? "delayed" : "waiting"] += 1;
+    } else if (indexed.kind === "running" || indexed.kind === "failed") group[indexed.kind] += 1;
+  };
+  for (const kind of groupKeyKinds)
+    for await (const page of root.pages({ prefix: keys[kind] }, read))
+      for (const entry of page) count(kind, entry);
+  const byName = [...groups.keys()].sort().map((name) => groups.get(name)!);
+  return byName.sort(
+    (a, b) => b.waiting + b.delayed - a.waiting - a.delayed || b.failed - a.failed,
+  );
 }
 
 /** Adds `pausedUntil` to a paused group. The client batches the reads for several groups. */
@@ -86,8 +160,7 @@ export async function readGroup(
 ): Promise<GroupInfo> {
   const query = { prefix: encodeKey(keys.all), group: encodeGroup(group), limit: 1 };
   const [info] = await queryGroups(root, query, options);
-  if (info !== undefined) return await withEndOfPause(root, keys, info, options);
-  return { waiting: 0, delayed: 0, running: 0, failed: 0, isPaused: false, bytes: 0, group };
+  return info === undefined ? emptyGroup(group) : await withEndOfPause(root, keys, info, options);
 }
 
 /** @internal */

@@ -147,14 +147,15 @@ export class Queue<Data = unknown, Result = unknown> {
   }
 
   /**
-   * Returns a page of the jobs in one state.
+   * Returns all jobs in one state, or one page of them if you pass `limit`.
    *
    * Waiting jobs are sorted by priority and then by group. The jobs may start in a different order,
    * because groups are served round-robin. Delayed jobs are listed soonest first. Failed and
    * completed jobs are listed most recent first.
    */
   list(options: JobListOptions): Promise<JobList<Data, Result>> {
-    return listJobs(this.#host, this.#keys, options) as Promise<JobList<Data, Result>>;
+    const host = this.#host.inOneStore({});
+    return listJobs(host, this.#keys, options) as Promise<JobList<Data, Result>>;
   }
 
   /**
@@ -288,10 +289,11 @@ export class Queue<Data = unknown, Result = unknown> {
 
   /**
    * Returns the groups that are paused or have jobs, largest backlog first. Completed jobs count
-   * only if `bytesPerGroup` is set.
+   * only if `bytesPerGroup` is set. With 1,000 groups or more, a call without `limit` has to read
+   * their jobs.
    */
   groups(options: GroupListOptions = {}): Promise<GroupInfo[]> {
-    return listGroups(this.#host.root, this.#keys, options);
+    return listGroups(this.#oneStore, this.#keys, options);
   }
 
   /**

@@ -131,3 +131,11 @@ test("selectors cancel, retry and discard the jobs of one group, and `remove` de
   ]);
   expect([await queue.remove(), await t.boat.queues()]).toEqual([4, []]);
 });
+
+test("without a `limit`, `list` and `groups` return everything", async (t) => {
+  t.wrongResult("Both calls returned only the first 100 items.");
+  const queue = t.boat.queue("q");
+  await queue.addMany(times(1010, (at) => ({ data: at, group: `g${at}` })));
+  expect(await queue.list({ state: "waiting" })).toHaveLength(1010);
+  expect(await queue.groups()).toHaveLength(1010);
+});
