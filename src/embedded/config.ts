@@ -41,18 +41,19 @@ export const defaultMemoryBytes = (limitBytes: number): number =>
   Math.max(memoryLimits.bytesMin, Math.floor((limitBytes * memoryLimits.share) / mib) * mib);
 
 /**
- * Returns the node's memory settings if `memoryBytes` is not given. The limit of a hidden parent
- * cgroup caps the default as a whole, because a quarter of it would shrink quotas that fit.
+ * Returns the node's memory settings if `memoryBytes` is not given. Below a hidden parent cgroup,
+ * earlier releases had larger defaults, which remain as fallbacks for the stores that need them:
+ * a quarter of the visible memory, and that amount capped by the parent's limit.
  */
 export function defaultMemory(
   visibleBytes = visibleMemoryLimitBytes(),
   limitBytes = memoryLimitBytes(),
 ): Pick<NodeConfig, "memoryBytesMax" | "memoryFallbackBytes"> {
-  const share = defaultMemoryBytes(visibleBytes);
-  const cap = Math.max(memoryLimits.bytesMin, Math.floor(limitBytes / mib) * mib);
-  return share <= cap
-    ? { memoryBytesMax: share }
-    : { memoryBytesMax: cap, memoryFallbackBytes: share };
+  const memoryBytesMax = defaultMemoryBytes(limitBytes);
+  const uncapped = defaultMemoryBytes(visibleBytes);
+  const capped = Math.min(uncapped, Math.floor(limitBytes / mib) * mib);
+  const earlier = [...new Set([capped, uncapped])];
+  return { memoryBytesMax, memoryFallbackBytes: earlier.filter((bytes) => bytes > memoryBytesMax) };
 }
 
 type Rule = readonly [expected: string, isValid: (value: unknown) => boolean];

@@ -28,8 +28,8 @@ const timing = {
 export type CapacityMonitor = {
   readonly budgets: Budgets;
   readonly capacity: (level: FeatureLevel) => Capacity;
-  /** The capacity with `memoryFallbackBytes`, or null if the node has no larger fallback. */
-  readonly fallbackCapacity: ((level: FeatureLevel) => Capacity) | null;
+  /** The capacities with those `memoryFallbackBytes` that exceed the node's memory. */
+  readonly fallbackCapacities: readonly ((level: FeatureLevel) => Capacity)[];
   /** Returns the free disk space minus the amount reserved for the budgets. */
   readonly spareDiskBytes: () => number;
   readonly beforeTurn: (
@@ -54,12 +54,12 @@ export async function startCapacityMonitor(config: NodeConfig): Promise<Capacity
   let disk = await measure();
   const machine = { diskBytes: disk.roomBytes, segmentBytesMax, isEmbedded };
   const budgets = budgetsFor({ ...machine, memoryBytes });
-  const { memoryFallbackBytes = memoryBytes } = config;
-  const { storeBytes, earlierStoreBytes } = budgetsFor({
-    ...machine,
-    memoryBytes: memoryFallbackBytes,
-  });
-  const fallbackBudgets = { ...budgets, storeBytes, earlierStoreBytes };
+  const fallbackBudgets = (config.memoryFallbackBytes ?? [])
+    .filter((bytes) => bytes > memoryBytes)
+    .map((bytes): Budgets => {
+      const { storeBytes, earlierStoreBytes } = budgetsFor({ ...machine, memoryBytes: bytes });
+      return { ...budgets, storeBytes, earlierStoreBytes };
+    });
   let isMeasuring = false;
   let measuredAt = distantPast;
   let busyAt = distantPast;
@@ -85,10 +85,7 @@ export async function startCapacityMonitor(config: NodeConfig): Promise<Capacity
   return {
     budgets,
     capacity: (level) => capacityOf(budgets, disk, level),
-    fallbackCapacity:
-      memoryFallbackBytes > memoryBytes
-        ? (level) => capacityOf(fallbackBudgets, disk, level)
-        : null,
+    fallbackCapacities: fallbackBudgets.map((larger) => (level) => capacityOf(larger, disk, level)),
     spareDiskBytes: () => disk.freeBytes - diskReserveBytes(budgets),
     beforeTurn,
   };

@@ -74,10 +74,10 @@ export type NodeConfig = {
    */
   readonly memoryBytesMax: number;
   /**
-   * The memory from which the quota is derived while the store does not fit `memoryBytesMax`
-   * (store/facts/fallback-capacity.ts). It has no effect unless it is larger.
+   * Larger amounts of memory, in ascending order. While the store does not fit `memoryBytesMax`,
+   * the quota is derived from the first one that it fits (store/facts/fallback-capacity.ts).
    */
-  readonly memoryFallbackBytes?: number | undefined;
+  readonly memoryFallbackBytes?: readonly number[] | undefined;
   /**
    * Set if the node runs as a thread in an application. `memoryBytesMax` is then the amount that
    * the node may add to the process's memory use.
@@ -355,7 +355,7 @@ export function nodeArguments(config: NodeConfig): string[] {
     "segment-size": config.segmentBytesMax,
     "snapshot-every": config.snapshotEntries,
     "memory-max": config.memoryBytesMax,
-    "memory-fallback": config.memoryFallbackBytes,
+    "memory-fallback": config.memoryFallbackBytes?.at(-1),
     mtu: config.datagramBytesMax,
     "log-level": config.logLevel,
     "secret-file": config.secretFile,

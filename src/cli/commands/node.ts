@@ -113,8 +113,8 @@ function defaultMemory(
   processes: Processes,
 ): Pick<NodeConfig, "memoryBytesMax" | "memoryFallbackBytes"> {
   const memoryBytesMax = memoryShare({ bytes: memoryLimitBytes(), ...processes });
-  const memoryFallbackBytes = memoryShare({ bytes: visibleMemoryLimitBytes(), ...processes });
-  return { memoryBytesMax, ...(memoryFallbackBytes > memoryBytesMax && { memoryFallbackBytes }) };
+  const fallback = memoryShare({ bytes: visibleMemoryLimitBytes(), ...processes });
+  return { memoryBytesMax, ...(fallback > memoryBytesMax && { memoryFallbackBytes: [fallback] }) };
 }
 
 /** Converts the tuning flags to node settings. */
@@ -298,7 +298,9 @@ function parseNodeConfig(args: NodeFlags): NodeConfig {
     etcd: etcdConfig(args),
     clientUrls: clientUrlsOf(args, args["advertise-client"] ?? advertise),
     ...tuning,
-    ...(args["memory-fallback"] !== undefined && { memoryFallbackBytes: args["memory-fallback"] }),
+    ...(args["memory-fallback"] !== undefined && {
+      memoryFallbackBytes: [args["memory-fallback"]],
+    }),
   };
 }
 

@@ -2,9 +2,11 @@
  * Lets a node report a larger capacity while its store does not fit the usual one.
  *
  * A limit on a parent cgroup lowers a node's default memory. Earlier releases did not see that
- * limit, so their stores and backups can be larger than the lower quota. To keep them working, the
- * node falls back to the capacity that it would have without the limit.
+ * limit, or let an embedded node use all of it, so their stores and backups can be larger than the
+ * lower quota. To keep them working, the node falls back to the capacity that such a release had.
+ * A store never moves to a larger capacity by filling the one that it has.
  */
+import { must } from "../../base/assert.ts";
 import type { FeatureLevel } from "../../base/ids.ts";
 import { type Capacity, quotaWarningShare } from "../../machine/quota.ts";
 import { reserveBytesOf } from "../../operations/limits.ts";
@@ -14,8 +16,9 @@ import type { Store } from "../store.ts";
 import { capacityFact } from "./capacity.ts";
 
 export type CapacityFallback = {
-  readonly capacity: (level: FeatureLevel) => Capacity;
-  /** Called when the store turns out to need the larger capacity. */
+  /** In ascending order. */
+  readonly capacities: readonly ((level: FeatureLevel) => Capacity)[];
+  /** Called when the store turns out to need a larger capacity. */
   readonly onOutgrown: (usedBytes: number) => void;
 };
 
@@ -34,29 +37,35 @@ function hasOutgrown(store: Store, { memoryBytes }: Capacity): boolean {
     : usedBytes > memoryBytes + 2 * reserveBytesOf(memoryBytes);
 }
 
-/** Like `capacityFact`, but announces the fallback during a restore and for an outgrown store. */
+/**
+ * Like `capacityFact`, but an outgrown store gets the first fallback that it fits. A restore gets
+ * the largest one, because the nodes do not know the size of the backup.
+ */
 export function fallbackCapacityFact(
   host: FactHost<{ readonly store: Store }>,
   usualCapacity: (level: FeatureLevel) => Capacity | null,
   fallback: CapacityFallback,
 ): ReturnType<typeof capacityFact> {
+  const largest = must(fallback.capacities.at(-1), "the node has a fallback");
   let wasOutgrown = false;
   const fact = capacityFact(host, (level) => {
     const usual = usualCapacity(level);
     const store = host.machine()?.store;
     if (usual === null || store === undefined) return usual;
-    if (store.identity.restoreMark !== null) return fallback.capacity(level);
+    if (store.identity.restoreMark !== null) return largest(level);
     const isOutgrown = hasOutgrown(store, usual);
     if (isOutgrown && !wasOutgrown) fallback.onOutgrown(keptBytes(store));
     wasOutgrown = isOutgrown;
-    return isOutgrown ? fallback.capacity(level) : usual;
+    if (!isOutgrown) return usual;
+    const fitting = fallback.capacities.find((capacity) => !hasOutgrown(store, capacity(level)));
+    return (fitting ?? largest)(level);
   });
   return {
     ...fact,
     describe(heard) {
       const level = host.machine()?.store.level;
       if (level === undefined) return fact.describe(heard);
-      const { memoryBytes, diskBytes } = fallback.capacity(level);
+      const { memoryBytes, diskBytes } = largest(level);
       return { ...fact.describe(heard), fallbackCapacity: { memoryBytes, diskBytes } };
     },
   };

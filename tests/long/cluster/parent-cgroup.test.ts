@@ -129,4 +129,28 @@ describe.skipIf(isSkipped)("below the limit of a hidden parent cgroup", () => {
       /may use 128 MiB of memory.*raise the memory limit.*restored 262144/s,
     );
   });
+
+  test("an embedded node gets a quarter of the limit, but a store that needs more keeps its quota", async () => {
+    /** Opens a folder, runs `work`, and returns the number of values that then fit in total. */
+    const capacityOf = async (name, options, work = "") => {
+      const settings = JSON.stringify({ data: join(folder, name), ...options });
+      const program = `
+        import { open } from ${JSON.stringify(join(import.meta.dir, "../../../src/embedded.ts"))};
+        const boat = await open({ ...${settings}, timeoutMs: 60_000, log() {} });
+        ${work}
+        const put = (at) => boat.put("k/" + at, new Uint8Array(${value.length}));
+        let count = await boat.count({ prefix: "k/" });
+        // The limit ends the loop if the store gets the quota of the whole machine.
+        while (count < 1000 && (await put(count).then(() => true, () => false))) count += 1;
+        console.log(count);
+        await boat.dispose();`;
+      const result = await runProgram("unshare", belowLimit(256, process.execPath, "-e", program));
+      expect([result.exit, result.stderr]).toEqual([0, ""]);
+      return Number(result.stdout);
+    };
+    // An explicit 256 MiB gives the quota that 0.12.0 had by default. A quarter is raised to 128 MiB.
+    const whole = await capacityOf("whole", { memoryBytes: 256 * mib });
+    expect(await capacityOf("new", {})).toBeLessThan(whole / 2);
+    expect(await capacityOf("whole", {}, `await boat.delete("k/${whole - 1}");`)).toBe(whole);
+  });
 });

@@ -95,18 +95,20 @@ test("by default, a node uses a quarter of the memory, but at least 128 MiB", ()
 });
 
 test.each([
-  [8192, 8192, 2048, undefined],
-  [8192, 2048, 2048, undefined],
-  [8192, 512, 512, 2048],
-  [8192, 100, 128, 2048],
-  [256, 100, 128, undefined],
+  [8192, 8192, 2048, []],
+  [8192, 4096, 1024, [2048]],
+  [8192, 2048, 512, [2048]],
+  [8192, 1024, 256, [1024, 2048]],
+  [8192, 256.5, 128, [256, 2048]],
+  [8192, 100, 128, [2048]],
+  [256, 100, 128, []],
 ])(
-  "with %d MiB and a hidden parent's limit of %d MiB, a node uses %d MiB",
-  (visible, limit, used, fallback) => {
+  "with %d MiB and a hidden parent's limit of %d MiB, a node uses %d MiB, and falls back to %j",
+  (visible, limit, used, fallbacks) => {
     const mib = 2 ** 20;
     expect(defaultMemory(visible * mib, limit * mib)).toEqual({
       memoryBytesMax: used * mib,
-      memoryFallbackBytes: fallback && fallback * mib,
+      memoryFallbackBytes: fallbacks.map((size) => size * mib),
     });
   },
 );

@@ -6,19 +6,21 @@ import { fallbackCapacityFact } from "../../../src/store/facts/fallback-capacity
 import { put, SessionStore } from "./session-store.ts";
 
 const capacity = (bytes) => ({ memoryBytes: bytes, diskBytes: bytes, historyBytes: 5000 });
-const [usual, larger] = [1_000_000, 4_000_000];
+const [usual, larger, largest] = [1_000_000, 4_000_000, 16_000_000];
+const parts = 20;
 
 function nodeWithQuota(quotaBytes, key = "k") {
   const bench = new SessionStore();
   bench.machine.store.quota = capacity(quotaBytes);
   const onOutgrown = mock();
   const fact = fallbackCapacityFact({ machine: () => bench.machine }, () => capacity(usual), {
-    capacity: () => capacity(larger),
+    capacities: [() => capacity(larger), () => capacity(largest)],
     onOutgrown,
   });
-  /** Sets the size of the store's only key, and returns the capacity and the number of warnings. */
+  /** Sets the total size of the store's values, and returns the capacity and the number of warnings. */
   return (bytes) => {
-    expect(bench.write(put(key, bytes)).kind).not.toBe("store-full");
+    for (let part = 0; part < parts; part++)
+      expect(bench.write(put(key + part, bytes / parts)).kind).not.toBe("store-full");
     return [fact.announcement(false).capacity.memoryBytes, onOutgrown.mock.calls.length];
   };
 }
@@ -36,6 +38,15 @@ test("a store keeps its larger quota while it needs it, with one warning each ti
 
 test("a store that fills the usual quota does not get the larger one", () => {
   expect(nodeWithQuota(usual)(900_000)).toEqual([usual, 0]);
+});
+
+test.each([
+  ["fills the first fallback does not get the second", larger, 3_900_000, larger],
+  ["needs the second fallback keeps it", largest, 3_900_000, largest],
+  ["fills the second fallback keeps it", largest, 15_000_000, largest],
+  ["no longer needs the second fallback gets the first", largest, 2_000_000, larger],
+])("a store that %s", (_, quotaBytes, usedBytes, expected) => {
+  expect(nodeWithQuota(quotaBytes)(usedBytes)).toEqual([expected, 1]);
 });
 
 test("a cache is no reason to keep the larger quota", () => {
