@@ -159,10 +159,7 @@ export class Cache {
     calls.checkCall(options);
     const hit = reads.copies?.hit(this.#prefix, keyInCache) ?? null;
     if (hit !== null)
-      return decodedEntry(key, hit.stored, {
-        bytes: reads.copies!.copyOf(hit.stored),
-        decoded: hit.text,
-      });
+      return decodedEntry(key, hit.stored, { bytes: hit.stored.value.slice(), decoded: hit.text });
     const { found, text } = await reads.read(this.#prefix + keyInCache, options);
     if (found === null || text === undefined) return found && entryAt(keyInCache, found);
     return decodedEntry(key, found, { bytes: found.value, decoded: text });

@@ -22,14 +22,14 @@ import type { KeyFilter } from "../../operations/key-filter.ts";
 import { decodeValue } from "../entry.ts";
 
 /** The heap that a kept entry needs besides its key and value. */
-const entryOverheadBytes = 500;
+const entryOverheadBytes = 600;
+/** The heap that a cache with kept entries needs besides its prefix, mostly for its map of slots. */
+const copyOverheadBytes = 400;
 /**
  * After this many hits at one reading of the clock, a read goes to the cluster. Simulated time passes
  * only during requests, so a loop that polls a key would otherwise never end.
  */
 const hitsPerInstantMax = 100;
-/** Allocating a buffer for each small value would take as long as parsing it. */
-const poolBytes = 8192;
 
 /** When a check was made, on the monotonic clock and on the wall clock. */
 type Requested = { readonly state: "requested"; readonly at: Millis; readonly unixMs: number };
@@ -52,6 +52,8 @@ type Copy = {
   readonly prefix: string;
   /** By the key within the cache, so that a hit need not build the key in the store. */
   readonly slots: Map<string, Slot>;
+  /** The number of slots that keep an entry. */
+  keptCount: number;
   /** 0 until the first entry is kept. */
   index: LogIndex;
   window: Window;
@@ -118,6 +120,8 @@ function bytesOf(key: string, { stored: { value }, text }: Kept): number {
   return entryOverheadBytes + key.length + value.length + textBytes;
 }
 
+const bytesOfCopy = ({ prefix }: Copy): number => copyOverheadBytes + prefix.length;
+
 /** @internal */
 export class LocalCopies {
   readonly #bytesMax: number;
@@ -129,8 +133,6 @@ export class LocalCopies {
   #bytes = 0;
   #lastHitAt: Millis = distantPast;
   #hitsAtInstant = 0;
-  #pool = new Uint8Array(0);
-  #poolUsed = 0;
   #lastPrefix: string | null = null;
 
   constructor(bytesMax: number, clocks: Clocks) {
@@ -162,20 +164,6 @@ export class LocalCopies {
     this.#byUse.append(slot);
     if (kept.text === null) this.#decode(slot.key, kept);
     return kept as Hit;
-  }
-
-  /** Returns a copy of a kept value for a caller. Small copies are cut from a shared buffer. */
-  copyOf({ value }: StoredValue): Uint8Array {
-    if (value.length === 0 || value.length > poolBytes / 8) return new Uint8Array(value);
-    if (this.#poolUsed + value.length > this.#pool.length) {
-      this.#pool = new Uint8Array(poolBytes);
-      this.#poolUsed = 0;
-    }
-    const from = this.#poolUsed;
-    this.#pool.set(value, from);
-    // Callers can create wider views, such as a Float64Array, only at aligned offsets.
-    this.#poolUsed += 8 * Math.ceil(value.length / 8);
-    return this.#pool.subarray(from, from + value.length);
   }
 
   #decode(key: string, kept: Kept): void {
@@ -217,7 +205,7 @@ export class LocalCopies {
     const { expiresAt } = slot.kept.stored;
     if (expiresAt !== undefined && expiresAt <= expiryMaxOf(window)) return null;
     const { stored, text } = this.#use(slot, slot.kept);
-    return { found: { ...stored, value: this.copyOf(stored) }, text, index, writtenAt: index };
+    return { found: { ...stored, value: stored.value.slice() }, text, index, writtenAt: index };
   }
 
   /** Call it before a read is submitted, and `endRead` once it has ended. */
@@ -276,6 +264,8 @@ export class LocalCopies {
     if (kept !== null) {
       this.#bytes -= bytesOf(key, kept);
       this.#byUse.remove(slot);
+      copy.keptCount -= 1;
+      if (copy.keptCount === 0) this.#bytes -= bytesOfCopy(copy);
     }
     // With its text, a larger value could displace all other entries and still not fit.
     if (found === null || found.value.length > this.#bytesMax / 4) return;
@@ -285,6 +275,8 @@ export class LocalCopies {
         : { stored: { ...found, value: new Uint8Array(found.value) }, text: null };
     this.#bytes += bytesOf(key, slot.kept);
     this.#byUse.append(slot);
+    if (copy.keptCount === 0) this.#bytes += bytesOfCopy(copy);
+    copy.keptCount += 1;
     if (copy.index === noIndex) copy.index = index;
     this.#evict();
   }
@@ -329,7 +321,7 @@ export class LocalCopies {
     const keyInCache = key.slice(prefix.length);
     let copy = this.#copies.get(prefix);
     if (copy === undefined) {
-      copy = { prefix, slots: new Map(), index: noIndex, window: closed };
+      copy = { prefix, slots: new Map(), keptCount: 0, index: noIndex, window: closed };
       this.#copies.set(prefix, copy);
     }
     const found = copy.slots.get(keyInCache);

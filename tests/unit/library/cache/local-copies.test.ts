@@ -141,6 +141,28 @@ test.each([[-1], [Number.NaN], ["1"], [null]])(
   },
 );
 
+test("many small caches take up memory too, and give it back when their entries leave", async () => {
+  const boat = await t.cluster.connect({ cacheMemoryBytes: 20_000 });
+  /** Reads 40 entries twice, and returns how many of them the second pass finds in memory. */
+  const countKept = async (placeOf: (at: number) => [cache: string, key: string]) => {
+    const places = times(40, placeOf);
+    const readAll = async () => {
+      for (const [name, key] of places) await boat.cache(name).get(key);
+    };
+    await Promise.all(places.map(([name, key]) => t.other.cache(name).put(key, "")));
+    await readAll();
+    places.reverse();
+    return 40 - (await requestsOf(readAll)).filter((name) => name === "get").length;
+  };
+  const inOneCache = await countKept((at) => ["first", `${at}`]);
+  const inManyCaches = await countKept((at) => [`${at}`, "k"]);
+  expect(inManyCaches).toBeGreaterThan(inOneCache / 2);
+  expect(inManyCaches).toBeLessThan(inOneCache * 0.7);
+  // A long name is kept twice: for the cache, and in the entry's key.
+  expect(await countKept((at) => [`${at}`.padEnd(500), "k"])).toBeLessThan(11);
+  expect(await countKept((at) => ["again", `${at}`])).toBe(inOneCache);
+});
+
 test("a loop that polls an entry lets simulated time pass", async () => {
   await openWindow();
   const written = t.cluster.advance(50).then(() => cache(t.other).put("k", "2"));
