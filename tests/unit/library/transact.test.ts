@@ -1,6 +1,6 @@
 /** Tests `transact` on a simulated cluster. */
-import { expect, test } from "bun:test";
-import type { Tx } from "../../../src/index.ts";
+import { expect, spyOn, test } from "bun:test";
+import { Boat, type Tx } from "../../../src/index.ts";
 import { errorOf, gate, requestsOf, times, useBench } from "./recipe-support.ts";
 
 const t = useBench();
@@ -53,6 +53,41 @@ test("handlers that finish by updating the same key still do their slow work con
   await t.cluster.advance(500);
   expect((await t.boat.get("n"))?.text()).toBe("8");
 });
+
+test.each([
+  ["get", async (tx: Tx) => (await tx.get("a"))?.json()],
+  ["list", async (tx: Tx) => (await tx.list({ prefix: "a" }))[0]?.json()],
+])(
+  "a `%s` whose reply arrives after a compaction has moved the revision is repeated",
+  async (_, readA) => {
+    const setBalances = (a: number, b: number) =>
+      t.other.transact((tx) => {
+        tx.put("a", a);
+        tx.put("b", b);
+      });
+    await setBalances(100, 0);
+    const [executed, delivered] = [gate(), gate()];
+    const { list } = Boat.prototype;
+    using _list = spyOn(Boat.prototype, "list").mockImplementation(async function (...args) {
+      const entries = await list.apply(this, args);
+      if (entries[0]?.key !== "a") return entries;
+      executed.open();
+      return await delivered.opened.then(() => entries);
+    });
+    // The transaction only reads, so no commit can find a conflict.
+    const balances = await t.boat.transact(async (tx) => {
+      await tx.get("first");
+      const a = readA(tx);
+      await executed.opened;
+      await setBalances(0, 100);
+      await t.other.compact((await t.other.put("unrelated", "")).revision);
+      const b = (await tx.get("b"))?.json();
+      delivered.open();
+      return [await a, b];
+    });
+    expect(balances).toEqual([0, 100]);
+  },
+);
 
 test("transactions that time out while waiting for their turn fail with the code conflict", async () => {
   const slow = (tx: Tx) => increment(tx).then(() => t.cluster.advance(30));

@@ -170,6 +170,19 @@ test("a member that would bootstrap alone changes no file, and starts once it is
   await alone.stop();
 });
 
+test("the only voter needs --no-bootstrap even if all other members are learners", async () => {
+  const { first, found } = site("learner");
+  await (await found()).stop();
+  const learner = { id: 2, listen: hostPort(2), join: hostPort(1), learner: true };
+  const nodes = [first({ bootstrap: false }), start("learner2", learner)];
+  await nodes[1].admitted;
+  expect(statusesOf(nodes)[0].members).toMatchObject({ voters: [1], learners: [2] });
+  await stopAll(nodes);
+  const again = first();
+  again.admitted.then(() => again.stop()).catch(() => undefined);
+  expect(await codeOf(again)).toBe("bootstrap-enabled");
+});
+
 test("a node that has founded a cluster of its own refuses to start with `join`", async () => {
   const { first, found } = site("own");
   await (await found()).stop();

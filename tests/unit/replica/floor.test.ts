@@ -222,6 +222,16 @@ describe("a new server beside servers below the floor", () => {
     expect([cluster.call(put("new")), ...cluster.levels()]).toEqual(["written", 7, 7, 7]);
   });
 
+  test("does not count a member that has confirmed the floor and then died", () => {
+    const cluster = new OldCluster(7);
+    cluster.install(floorLevel, [3]);
+    cluster.install(latestLevel, [2]);
+    cluster.server(3).kill();
+    cluster.advance(5000);
+    cluster.makeLeader(2);
+    expect([cluster.call(put("new")), ...cluster.levels([1, 2])]).toEqual(["written", 7, 7]);
+  });
+
   test("keeps a majority working, although only its own log can win the election", () => {
     const cluster = new OldCluster(7);
     cluster.install(latestLevel, [2]);
