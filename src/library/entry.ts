@@ -36,7 +36,7 @@ export type Entry = {
    * reads.
    */
   readonly changedAt?: number;
-  /** The value as raw bytes. */
+  /** The value as raw bytes. No other result shares their buffer. */
   readonly bytes: Uint8Array;
   /** Decodes the value as UTF-8. */
   text(): string;
@@ -193,7 +193,11 @@ export const entryOf = (stored: StoredValue & { readonly key: string }): Entry =
 
 type StoredValue = { readonly revision: number; readonly value: Uint8Array } & KeyTimes;
 
-/** @internal Like `entryOf`, for a reply that does not repeat the key. */
+/**
+ * @internal Like `entryOf`, for a reply that does not repeat the key. The entry takes over the
+ * value's buffer. Each value of a decoded reply has a buffer of its own, so only code that keeps a
+ * value, or hands it out twice, must copy it.
+ */
 export function entryAt(storedKey: string, stored: StoredValue): Entry {
   const key = decodeKey(storedKey);
   // The methods refer only to the value, so that an entry does not keep the whole reply in memory.
@@ -201,6 +205,13 @@ export function entryAt(storedKey: string, stored: StoredValue): Entry {
   const text = (): string => decoder.decode(bytes);
   const json = <T>(): T => parseJson(decoder.decode(bytes)) as T;
   return withTimes({ key, revision, bytes, text, json }, stored);
+}
+
+/** @internal Returns an equal change that has bytes of its own. */
+export function copyChange(change: Change): Change {
+  if (change.type === "delete") return { ...change };
+  const { key, revision, bytes } = change;
+  return { ...change, ...entryAt(encodeKey(key), { revision, value: bytes.slice() }) };
 }
 
 /** @internal Decodes a value as `Entry.text` does. */

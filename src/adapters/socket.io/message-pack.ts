@@ -1,7 +1,8 @@
 /** The default encoding of the messages between servers. */
 import { Packr } from "msgpackr/pack";
 
-const packr = new Packr({ useRecords: false, variableMapSize: true });
+/** Without `copyBuffers`, the binary values of a message would be views of one buffer. */
+const packr = new Packr({ useRecords: false, variableMapSize: true, copyBuffers: true });
 
 /** @internal */
 export const messagePack = {

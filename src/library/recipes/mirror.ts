@@ -8,7 +8,7 @@ import { revision as toRevision } from "../../base/ids.ts";
 import { untilAborted } from "../abort.ts";
 import { checkOptions, checkValue } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
-import { type Change, type Entry, encodeBound, encodeKey } from "../entry.ts";
+import { type Change, copyChange, type Entry, encodeBound, encodeKey } from "../entry.ts";
 import { closedError, quote } from "../errors.ts";
 import type { Watch } from "../watch.ts";
 import { callOnAbort, type Host, notify, sleep } from "./host.ts";
@@ -133,7 +133,7 @@ export class Mirror<T = unknown> {
 
   /**
    * Returns the entry for a key, or null if the key does not exist. Pass the full key, including
-   * the prefix.
+   * the prefix. Until the key changes, each call returns the same entry.
    */
   get(key: string): TypedEntry<T> | null {
     if (typeof key !== "string" || !key.startsWith(this.#prefix))
@@ -275,7 +275,12 @@ export class Mirror<T = unknown> {
     });
     this.#revision = revision;
     if (changes.length === 0) return;
-    for (const listener of [...this.#listeners]) notify(() => listener({ revision, changes }));
+    // The entries own the bytes of `changes`. All copies are made before any listener can alter them.
+    const calls = Array.from(this.#listeners, (listener) => {
+      const own = { revision, changes: changes.map(copyChange) };
+      return () => listener(own);
+    });
+    for (const call of calls) notify(call);
   }
 }
 

@@ -15,11 +15,13 @@ import {
   RealCluster,
   steadyLeaderFlag,
 } from "../../support/harness/real-cluster.ts";
+import type * as Buffers from "../../support/harness/result-buffers.ts";
 import { lacksChromium, TestBrowser } from "./browser.ts";
 
 /** Globals that exist in the browser page. */
 declare const library: typeof Library;
 declare const boat: Library.Boat;
+declare const findSharedBuffers: typeof Buffers.findSharedBuffers;
 declare function killLeader(): Promise<void>;
 
 const home = join(import.meta.dir, "../../..");
@@ -32,7 +34,8 @@ const gateway = `127.0.0.1:${basePort - 1}`;
 const application = `
   import * as library from "rusty-boat";
   import { boatDriver } from "rusty-boat/unstorage";
-  Object.assign(globalThis, { library, boatDriver });`;
+  import { findSharedBuffers } from ${JSON.stringify(join(home, "tests/support/harness/result-buffers.ts"))};
+  Object.assign(globalThis, { library, boatDriver, findSharedBuffers });`;
 
 async function bundleApplication(folder: string): Promise<string> {
   await buildLibrary();
@@ -105,6 +108,10 @@ describe.skipIf(lacksChromium())("the library in a browser", () => {
       return [await read(1), await read(2)];
     });
     expect(values).toEqual([1, 1]);
+  });
+
+  test("no result shares its buffer", async () => {
+    expect(await page.evaluate(() => findSharedBuffers(boat, boat))).toEqual([]);
   });
 
   test("a lock stays exclusive and a watch misses nothing when the leader is killed", async () => {

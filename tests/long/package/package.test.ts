@@ -16,6 +16,7 @@ import { join } from "node:path";
 import { entryPoints } from "../../../scripts/build/declarations.ts";
 import { embeddedExamples } from "../../../scripts/shared/application.ts";
 import { buildLibrary } from "../../../scripts/shared/programs.ts";
+import { listByteResults } from "../../support/harness/byte-results.ts";
 import { examplesIn, libraryProgram } from "../../support/harness/examples.ts";
 import { UserFolder } from "../../support/harness/installation.ts";
 import { freePorts } from "../../support/harness/ports.ts";
@@ -25,6 +26,7 @@ import {
   RealCluster,
   temporaryFolder,
 } from "../../support/harness/real-cluster.ts";
+import { trials } from "../../support/harness/result-buffers.ts";
 import { lacks, lacksProgram } from "../../support/harness/skip.ts";
 
 const root = join(import.meta.dir, "../../..");
@@ -120,6 +122,46 @@ for (const [name, command] of runtimes) {
     expect(output).toContain('{"waiting":0,"delayed":1,"running":0,"failed":0}');
     expect(output).toContain("allowed: true 99 0");
     expect(output).toContain("red color");
+  });
+}
+
+test("every public call that returns bytes has a trial of its buffers", async () => {
+  const built = join(root, "dist", "library");
+  const files = Object.values(entryPoints).map((path) => join(built, `${path}.d.ts`));
+  const withoutTrial = [
+    // The type of `isHeld` allows a condition on a value, but it compares a revision.
+    ...["Boat#elect", "Boat#lock", "Boat#semaphore", "Lock#isHeld"],
+    // Socket.IO's adapter passes the bytes of a subscription on. Its own tests cover the decoding.
+    "createAdapter",
+  ];
+  const names = await listByteResults(built, files);
+  expect(names).toEqual([...Object.keys(trials), ...withoutTrial].sort());
+});
+
+for (const [at, [name, command]] of runtimes.entries()) {
+  test.skipIf(command === null)(`no result shares its buffer on ${name}`, async () => {
+    const address = `127.0.0.1:${basePort + 26 + at}`;
+    await writeProgram(
+      "buffers.js",
+      `import { connect } from "rusty-boat";
+      import { open } from "rusty-boat/embedded";
+      import { testCluster } from "rusty-boat/testing";
+      import { findSharedBuffers } from ${JSON.stringify(join(root, "tests/support/harness/result-buffers.ts"))};
+      const timeoutMs = 60_000;
+      const cluster = await testCluster({ nodes: 1 });
+      const clients = {
+        testCluster: await cluster.connect(),
+        open: await open({ data: "buffers-${at}", listen: "${address}", insecure: true, timeoutMs, log() {} }),
+        connect: await connect({ nodes: "${address}", timeoutMs }),
+      };
+      for (const [setup, client] of Object.entries(clients)) {
+        const boat = client.namespace(setup + "/");
+        console.log(setup, JSON.stringify(await findSharedBuffers(boat, boat)));
+      }
+      for (const client of Object.values(clients).reverse()) await client.dispose();
+      cluster.close();`,
+    );
+    expect(await run([...command!, "buffers.js"])).toBe("testCluster []\nopen []\nconnect []\n");
   });
 }
 

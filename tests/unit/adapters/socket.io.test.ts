@@ -216,6 +216,18 @@ test("an event that cannot be encoded throws, and reaches no socket", async () =
   expect((await errorOf(a.io.fetchSockets())).message).toContain("another server could not reply");
 });
 
+test("each binary argument of an event or a reply has a buffer of its own", async () => {
+  const [a, b] = await startTwo();
+  const parts = [Buffer.from("one"), Buffer.alloc(0), Buffer.alloc(5000, "two")];
+  const received = [];
+  b.io.on("echo", (values, ack) => ack(values, received.push(...values)));
+  b.socket.data = parts;
+  received.push(...(await a.io.serverSideEmitWithAck("echo", parts))[0]);
+  received.push(...(await a.io.in(b.socket.id).fetchSockets())[0].data);
+  expect(received.map(({ buffer }) => Buffer.from(buffer))).toEqual(times(3, () => parts).flat());
+  expect(received.every(Buffer.isBuffer)).toBe(true);
+});
+
 test("events and replies that are larger than a value arrive, in order", async () => {
   const [a, b] = await startTwo();
   const large = Buffer.from(times(4 << 20, (at) => at % 251));

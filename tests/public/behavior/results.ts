@@ -1,0 +1,27 @@
+/** What a caller may do with a result. */
+import { expect } from "bun:test";
+import { inspect } from "node:util";
+import type { Held } from "../../../src/index.ts";
+import { findSharedBuffers } from "../../support/harness/result-buffers.ts";
+import { test } from "../suite.ts";
+
+test("the bytes of a result share their buffer with nothing else", async (t) => {
+  t.wrongResult("Cache hits shared a buffer, and so did a mirror and its listeners.");
+  expect(await findSharedBuffers(t.boat, t.other)).toEqual([]);
+});
+
+test("the fields of a lock survive a spread, and a log shows its token", async (t) => {
+  t.wrongResult("The fields were getters, so a copy had no fencing token.");
+  const checkCopy = async (held: Held) => {
+    const { token, isHeld, signal } = { ...held };
+    expect([token, signal]).toEqual([held.token, held.signal]);
+    expect((await t.boat.txn({ if: [isHeld], do: [] })).succeeded).toBe(true);
+    expect(inspect(held)).toContain(`token: ${token}`);
+    expect(JSON.parse(JSON.stringify(held))).toMatchObject({ token });
+  };
+  await using lock = await t.boat.lock("plain");
+  await checkCopy(lock);
+  await t.boat.lock("callback", checkCopy);
+  await t.boat.semaphore("semaphore", 2, checkCopy);
+  await t.boat.elect("election", "me", checkCopy);
+});
