@@ -23,6 +23,7 @@ const meanings: Readonly<Record<WarningCode, string>> = {
   "transact-conflicts": "A `transact` call keeps conflicting.",
   "watch-unserved": "A watch cannot find a node that serves it.",
   "worker-error": "A worker is continuing after an error.",
+  "write-unfinished": "`dispose` gave up on a call such as `transact`, which has not failed yet.",
 };
 
 export const warningTable: string = table(

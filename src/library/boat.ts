@@ -63,6 +63,7 @@ import * as reads from "./reads.ts";
 import {
   type CutJob,
   type DisposeOptions,
+  deliverReports,
   finalBackupMs,
   timeoutIn,
   windDown,
@@ -150,6 +151,7 @@ export class Boat {
         closed,
         inOneStore,
         window: calls.window,
+        longWrites: calls.longWrites,
         startTimeoutMs: calls.startTimeoutMs,
         onStoreReplaced: calls.connection.onStoreReplaced,
         whenReconnected: new Reconnection(calls.connection, machine.clock).after,
@@ -258,7 +260,8 @@ export class Boat {
    * ConditionFailedError if `ifRevision` does not match.
    */
   delete(keys: string | Range, options: DeleteOptions = {}): Promise<number> {
-    return writes.deleteKeys(this.#requests, keys, options);
+    const deleting = writes.deleteKeys(this.#requests, keys, options);
+    return typeof keys === "string" ? deleting : this.#calls.longWrites.track("delete", deleting);
   }
 
   /**
@@ -398,7 +401,7 @@ export class Boat {
    * default timeout.
    */
   transact<T>(work: (tx: Tx) => T | Promise<T>, options: CallOptions = {}): Promise<T> {
-    return runTransaction(this.#host, work, options);
+    return this.#calls.longWrites.track("transact", runTransaction(this.#host, work, options));
   }
 
   /**
@@ -628,7 +631,8 @@ export class Boat {
    *     const secret = await boat.createKey("billing", { write: "billing/", read: "config/" });
    */
   createKey(name: string, options: NewKeyOptions): Promise<string> {
-    return namedKeys.createKey({ calls: this.#calls, prefix: this.#host.prefix }, name, options);
+    const scope = { calls: this.#calls, prefix: this.#host.prefix };
+    return this.#calls.longWrites.track("createKey", namedKeys.createKey(scope, name, options));
   }
 
   /**
@@ -703,7 +707,7 @@ export class Boat {
    * its locks and waits for those callbacks to return. Finally, the client waits for its
    * earlier writes, releases all locks and leases, and closes its connection. It cancels writes that
    * would keep a lock from being released in time, and warns if a lock stays held. Other pending calls
-   * fail. Keys written with `ttlMs` are kept. An embedded node transfers its leadership and stops.
+   * fail before `dispose` resolves. Keys written with `ttlMs` are kept. An embedded node transfers its leadership and stops.
    *
    * If you pass options, the result lists the jobs that had to be aborted. Those jobs will run
    * again.
@@ -721,6 +725,7 @@ export class Boat {
     } finally {
       this.close();
       await this.#calls.waitForNode(finalBackupMs(timeoutMs, clock.now() - startedAt));
+      await deliverReports(this.#calls.longWrites);
     }
   }
 

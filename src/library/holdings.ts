@@ -57,8 +57,8 @@ type Grant = {
 const lockOptions: readonly (keyof LockOptions)[] = ["ttlMs", "waitMs", "signal"];
 
 /**
- * How long `dispose` waits by default for aborted lock callbacks to return. If the client's timeout
- * is longer, that timeout is used instead.
+ * How long `dispose` waits by default for earlier writes, and for aborted lock callbacks to return.
+ * If the client's timeout is longer, the callbacks get that timeout instead.
  */
 const windDownMs = 10_000;
 
@@ -129,20 +129,20 @@ export class Holdings {
   }
 
   /**
-   * Aborts the callbacks that are running under this client's locks and waits for them to return.
-   * Then releases all locks and leases. This method never throws, because a lock or lease that
-   * cannot be released expires after its TTL. It warns about such locks.
+   * Aborts the callbacks that are running under this client's locks, and waits for them and for the
+   * earlier writes. Then releases all locks and leases. This method never throws, because a lock or
+   * lease that cannot be released expires after its TTL. It warns about such locks.
    */
   async releaseAll(limits?: ReleaseLimits): Promise<void> {
-    const { client, closed, timeoutMs, window } = this.#calls;
-    const sendsUntil = client.now + Math.min(timeoutMs, limits?.workMs ?? windDownMs);
+    const { client, closed, timeoutMs, window, longWrites } = this.#calls;
+    const sendsUntil = client.now + (limits?.workMs ?? windDownMs);
     this.#isDisposing = true;
     const locks = [...this.#locks];
     for (const lock of locks) lock.abort();
     // Wait for the aborted callbacks to return before releasing anything. A callback that is still
     // running may depend on the client's leases, or on other locks that the application acquired
-    // directly.
-    const running = [...this.#works.values(), ...this.#grants];
+    // directly. A write that takes several requests still needs its reads, which fail below.
+    const running = [...this.#works.values(), ...this.#grants, ...longWrites.running];
     if (running.length > 0)
       await this.#waitFor(
         Promise.allSettled(running),
@@ -159,7 +159,7 @@ export class Holdings {
     const isDelayed = (): boolean => hasWrites && taken().length > 0;
     await this.#waitForReleases(this.#releases, limits, isDelayed());
     if (isDelayed()) await this.#releaseBehindWrites(taken(), leases, limits);
-    await this.#warnAbout(taken());
+    this.#warnAbout(taken());
   }
 
   /** Gives the earlier writes `ms` to complete. The reads that have not been sent fail at once. */
@@ -202,7 +202,7 @@ export class Holdings {
     return this.#waitFor(Promise.allSettled(ends), waitMs);
   }
 
-  async #warnAbout(locks: readonly Lock[]): Promise<void> {
+  #warnAbout(locks: readonly Lock[]): void {
     if (locks.length === 0 || this.#hasWarned) return;
     this.#hasWarned = true;
     const names = [...new Set(locks.map(({ name }) => `the ${formatLockName(name)}`))];
@@ -212,8 +212,6 @@ export class Holdings {
       `\`dispose\` could not release ${names.slice(0, namedLocksMax).join(", ")}${more} in time, so other clients may have to wait for the TTL`,
       "A release needs the lock's callback to return, and the cluster to respond. To wait longer, pass a longer `timeoutMs` to `dispose`.",
     );
-    // The runtime prints a warning in a later tick, and many programs exit right after `dispose`.
-    await this.#waitFor(undefined, 0);
   }
 
   async #hold<T>(
@@ -356,7 +354,7 @@ export class Holdings {
     ]);
   }
 
-  #waitFor(until: Promise<unknown> | undefined, ms: number): Promise<unknown> {
+  #waitFor(until: Promise<unknown>, ms: number): Promise<unknown> {
     const { client, machine, closed } = this.#calls;
     return machine.wait(sleep({ clock: client.clock, closed }, ms, { until }));
   }

@@ -212,7 +212,7 @@ export class Cache {
     checkOptions(options, callOptions, call);
     this.#host.loads.discardAll(prefix);
     const { read, send } = this.#requests();
-    await this.#host.reads.clears.run(prefix, (clear) => {
+    const clearing = this.#host.reads.clears.run(prefix, (clear) => {
       const sendPart: Requests["send"] = async (operation, limits, how) => {
         const committed = await send(operation, limits, how);
         clear.isAtomic ??= committed.reply.kind === "range-deleted";
@@ -220,6 +220,7 @@ export class Cache {
       };
       return deleteLargeRange({ read, send: sendPart }, { prefix, from: "", to: "" }, options);
     });
+    await this.#host.calls.longWrites.track(call, clearing);
   }
 
   /** @internal Returns calls with which the adapters list, watch and delete many entries. */

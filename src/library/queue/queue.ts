@@ -115,7 +115,7 @@ export class Queue<Data = unknown, Result = unknown> {
    * that reports which jobs were added.
    */
   addMany(jobs: readonly NewJob<JobInput<Data>>[], options: CallOptions = {}): Promise<AddedJob[]> {
-    return addJobs(this.#producer, jobs, options);
+    return this.#track("addMany", addJobs(this.#producer, jobs, options));
   }
 
   /**
@@ -185,8 +185,14 @@ export class Queue<Data = unknown, Result = unknown> {
   /** Cancels one job, and returns whether there was such a job. */
   cancel(id: string, options?: CallOptions): Promise<boolean>;
   cancel(target: string | JobSelector, options: BulkOptions = {}): Promise<boolean | number> {
-    if (!isSelector(target)) return cancelJob(this.#host, this.#keys, target, options);
-    return changeJobs(this.#oneStore, this.#keys, { call: "cancel", selector: target }, options);
+    const canceling: Promise<boolean | number> = isSelector(target)
+      ? changeJobs(this.#oneStore, this.#keys, { call: "cancel", selector: target }, options)
+      : cancelJob(this.#host, this.#keys, target, options);
+    return this.#track("cancel", canceling);
+  }
+
+  #track<T>(name: string, call: Promise<T>): Promise<T> {
+    return this.#host.longWrites.track(name, call);
   }
 
   /**
@@ -205,7 +211,7 @@ export class Queue<Data = unknown, Result = unknown> {
    * again.
    */
   remove(options: BulkOptions = {}): Promise<number> {
-    return removeQueue(this.#oneStore, this.#keys, options);
+    return this.#track("remove", removeQueue(this.#oneStore, this.#keys, options));
   }
 
   /**
@@ -215,7 +221,10 @@ export class Queue<Data = unknown, Result = unknown> {
   reschedule(id: string, options: JobTime & CallOptions): Promise<boolean> {
     const host = this.#host;
     const wait = (ms: number) => host.wait(sleep(host, ms, { signal: options.signal }));
-    return rescheduleJob({ ...host, sleep: wait }, this.#keys, id, options);
+    return this.#track(
+      "reschedule",
+      rescheduleJob({ ...host, sleep: wait }, this.#keys, id, options),
+    );
   }
 
   /**
@@ -223,7 +232,7 @@ export class Queue<Data = unknown, Result = unknown> {
    * called or `forMs` has passed. Running jobs continue, and new jobs can still be added.
    */
   pause(options: PauseOptions = {}): Promise<void> {
-    return pause(this.#host, this.#keys, options);
+    return this.#track("pause", pause(this.#host, this.#keys, options));
   }
 
   /**
@@ -242,7 +251,7 @@ export class Queue<Data = unknown, Result = unknown> {
    * interrupt running jobs.
    */
   setLimits(limits: LimitChanges, options: SetLimitsOptions = {}): Promise<void> {
-    return setLimits(this.#host, this.#keys, limits, options).then(() =>
+    return this.#track("setLimits", setLimits(this.#host, this.#keys, limits, options)).then(() =>
       forgetGroupLimits(this.#host),
     );
   }
@@ -265,7 +274,7 @@ export class Queue<Data = unknown, Result = unknown> {
     data: JobInput<Data>,
     options: RepeatOptions,
   ): Promise<{ changed: boolean; nextAt: number | null }> {
-    return setSchedule(this.#producer, { name, data }, options);
+    return this.#track("repeat", setSchedule(this.#producer, { name, data }, options));
   }
 
   /** Returns the queue's schedules, sorted by name. */
@@ -275,7 +284,7 @@ export class Queue<Data = unknown, Result = unknown> {
 
   /** Removes a schedule and returns whether it existed. Jobs that it has already added are kept. */
   removeSchedule(name: string, options: CallOptions = {}): Promise<boolean> {
-    return removeSchedule(this.#host, this.#keys, name, options);
+    return this.#track("removeSchedule", removeSchedule(this.#host, this.#keys, name, options));
   }
 
   /**
@@ -317,7 +326,10 @@ export class Queue<Data = unknown, Result = unknown> {
    * A retried job can still run after a newer job with its key has completed.
    */
   retry(id: string | JobSelector<"failed">, options: FailedSelection = {}): Promise<number> {
-    return resolveJobs(this.#oneStore, this.#keys, { call: "retry", target: id }, options);
+    return this.#track(
+      "retry",
+      resolveJobs(this.#oneStore, this.#keys, { call: "retry", target: id }, options),
+    );
   }
 
   /**
@@ -328,6 +340,9 @@ export class Queue<Data = unknown, Result = unknown> {
     id: string | JobSelector<"failed" | "completed">,
     options: FailedSelection = {},
   ): Promise<number> {
-    return resolveJobs(this.#oneStore, this.#keys, { call: "discard", target: id }, options);
+    return this.#track(
+      "discard",
+      resolveJobs(this.#oneStore, this.#keys, { call: "discard", target: id }, options),
+    );
   }
 }

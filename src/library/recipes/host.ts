@@ -16,6 +16,7 @@ import type { StoreSpace } from "../status.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
 import type { Workers } from "./disposal.ts";
 import type { Latches } from "./latches.ts";
+import type { LongWrites } from "./long-writes.ts";
 
 /** @internal */
 export type PublicCalls = KeyCalls & {
@@ -53,6 +54,7 @@ export type Host = {
   /** See `Calls.startTimeoutMs`. */
   readonly startTimeoutMs: () => number | undefined;
   readonly window: CallWindow;
+  readonly longWrites: LongWrites;
   /** Aborted when the client is closed. */
   readonly closed: AbortSignal;
   /** Identifies this machine and process as the holder of a lock or job. */

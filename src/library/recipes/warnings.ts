@@ -21,7 +21,8 @@ export type WarningCode =
   | "subscription-error"
   | "transact-conflicts"
   | "watch-unserved"
-  | "worker-error";
+  | "worker-error"
+  | "write-unfinished";
 
 /** @internal The code of an error that is emitted as a warning. The manual lists it as an error. */
 export type ForwardedErrorCode = string & { readonly isErrorCode: true };

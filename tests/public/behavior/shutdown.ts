@@ -95,3 +95,16 @@ for (const call of ["dispose", "stop"]) {
     expect(await t.other.queue("q").counts()).toEqual({ ...none, waiting: 1 });
   });
 }
+
+test("`dispose` completes the earlier calls that take several requests", async (t) => {
+  t.wrongResult("`dispose` closed the client between two requests of a call.");
+  const boat = await t.connect();
+  const jobs = [1, 2, 3].map(() => ({ data: "x".repeat(600_000) }));
+  const calls = Promise.allSettled([
+    boat.transact(async (tx) => tx.put("copy", `${await tx.get("key")}`)),
+    boat.queue("q").addMany(jobs),
+  ]);
+  await boat.dispose();
+  expect((await calls).map(({ status }) => status)).toEqual(["fulfilled", "fulfilled"]);
+  expect(await t.other.queue("q").counts()).toEqual({ ...none, waiting: 3 });
+});

@@ -1,5 +1,6 @@
-/** Tests that `dispose` releases a client's locks while its writes are stuck on a slow link. */
+/** Tests how `dispose` treats a client's writes and locks while the writes are on a slow link. */
 import { describe, expect, spyOn, test } from "bun:test";
+import { Emitter } from "../../../src/adapters/socket.io.ts";
 import { Client } from "../../../src/connection/client.ts";
 import { clusterBehindLink, durationOf } from "../../support/harness/linked-cluster.ts";
 import { LinkQueues } from "../../support/simulator/bottleneck.ts";
@@ -28,11 +29,11 @@ async function connectOverNetwork(cluster, options) {
  * Returns a client that sends 20 kB per second, so each upload of 100 kB takes five seconds. The
  * link loses the client's datagrams for which `link.loses` returns true.
  */
-async function start(options = {}) {
+async function start(options = {}, bytesPerMs = 20) {
   const cluster = await clusterBehindLink(2, { nodes: 1 });
   const [boat, other] = [await connectOverNetwork(cluster, options), await cluster.connect()];
   for (const client of [boat, other]) await client.put("session", "");
-  const queues = new LinkQueues({ bytesPerMs: 20, queueBytes: 4000, datagramBytesMax: 1500 });
+  const queues = new LinkQueues({ bytesPerMs, queueBytes: 4000, datagramBytesMax: 1500 });
   const link = { delayMs: 1, loses: (_datagram) => false };
   cluster.simulation.network.deliveryModel = {
     planDeliveries(datagram, now) {
@@ -53,12 +54,40 @@ async function entryCount({ keysIn }): Promise<number> {
   return (await Promise.all(["lock/", "semaphore/", "elect/"].map(keysIn))).flat().length;
 }
 
+describe("`dispose` completes", () => {
+  test.each([
+    [undefined, 9],
+    [{ timeoutMs: 60_000 }, 14],
+  ])("given %j, earlier writes that take %i seconds [slow]", async (limits, seconds) => {
+    const count = 19 * seconds;
+    for (const hasLock of [false, true]) {
+      using world = await start({}, 200);
+      if (hasLock) await world.boat.lock("a", ttl);
+      const outcomes = world.upload({ count, bytes: 9000 }).map(outcomeOf);
+      await world.boat.dispose(limits);
+      expect(await Promise.all(outcomes)).toEqual(times(count, () => "ok"));
+      expect([await entryCount(world), warnings]).toEqual([0, []]);
+    }
+  });
+
+  test("the events of an emitter [slow]", async () => {
+    using world = await start({}, 200);
+    let received = 0;
+    await world.other.subscribe({ prefix: "socket.io#" }, () => void received++);
+    const emitter = new Emitter(world.boat);
+    for (let at = 0; at < 300; at++) emitter.emit("event", "x".repeat(9000));
+    await world.boat.dispose({ timeoutMs: 60_000 });
+    await world.cluster.advance(100);
+    expect([received, warnings]).toEqual([300, []]);
+  });
+});
+
 describe("`dispose` releases the locks", () => {
   test.each([
     [{}, { timeoutMs: 0 }, 2000],
     [{}, { timeoutMs: 3000 }, 4000],
-    [{}, { timeoutMs: 60_000 }, 6000],
-    [{ timeoutMs: 1000 }, undefined, 2000],
+    [{}, { timeoutMs: 12_000 }, 13_000],
+    [{ timeoutMs: 1000 }, undefined, 11_000],
   ])("of a client with %j, given %j, after %i ms", async (options, limits, ms) => {
     using world = await start(options);
     const { cluster, boat } = world;
@@ -177,7 +206,7 @@ describe("`dispose` releases the locks", () => {
     const { cluster, boat, link } = world;
     await boat.lock("a", ttl);
     world.upload({ bytes: 300_000 }).map(outcomeOf);
-    const cancelsAt = cluster.now + 6000;
+    const cancelsAt = cluster.now + 10_000;
     link.loses = ({ bytes }) => bytes.length < 500 && Math.abs(cluster.now - cancelsAt) < 20;
     await boat.dispose({ timeoutMs: 9000 });
     expect([await entryCount(world), warnings]).toEqual([0, []]);

@@ -6,6 +6,7 @@
 import { beforeEach, expect } from "bun:test";
 import { BoatError } from "../../../../src/library/errors.ts";
 import { Latches } from "../../../../src/library/recipes/latches.ts";
+import { LongWrites } from "../../../../src/library/recipes/long-writes.ts";
 import { floorLevel } from "../../../../src/machine/feature-level.ts";
 import { endNoteMark } from "../../../../src/operations/queues/job-record.ts";
 import { queueKeysOf } from "../../../../src/operations/queues/queue-keys.ts";
@@ -145,6 +146,7 @@ function createScript() {
     onTimeSkipped: addTo(skipListeners),
     writablePrefixes: async () => [],
     window: idleWindow(),
+    longWrites: new LongWrites(),
     latches: new Latches(),
     workers: { running: new Set(), isDisposing: false },
   };
