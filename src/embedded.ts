@@ -168,7 +168,7 @@ function reportFailure(
   return error;
 }
 
-/** Runs before the node starts, so that an unusable key leaves the data folder untouched. */
+/** Runs before the node starts, so that unusable settings leave the data folder untouched. */
 async function prepareBackup(
   location: string,
   folder: string,
@@ -192,7 +192,7 @@ async function prepareBackup(
     signal,
     log,
   };
-  const { loadKey } = await loadBackupCode();
+  const { checkLocation, loadKey } = await loadBackupCode();
   const found = await loadKey(options, settings);
   if ("kind" in found) throw toBoatError(found, options.data);
   const { key } = found;
@@ -201,6 +201,8 @@ async function prepareBackup(
       code: "invalid-argument",
       applied: "no",
     });
+  const failure = await checkLocation(settings.location);
+  if (failure !== null) throw toBoatError(failure, options.data);
   return { ...settings, key };
 }
 

@@ -99,6 +99,8 @@ function regionIn(endpoint: URL | null): string | undefined {
  */
 function amazonUrl(bucket: string, region: string): string {
   if (!/^[a-z\d-]+$/.test(region)) throw new RefusedError(`"${region}" is not a region`);
+  // Old buckets can have names that are no longer allowed for new ones.
+  if (!/^[\w.-]+$/.test(bucket)) throw new RefusedError("the bucket's name is not valid on AWS");
   const host = `s3.${region}.amazonaws.com${region.startsWith("cn-") ? ".cn" : ""}`;
   return /^[a-z\d][a-z\d-]+[a-z\d]$/.test(bucket)
     ? `https://${bucket}.${host}`

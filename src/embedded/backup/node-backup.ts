@@ -12,6 +12,7 @@ import { Backup, isClusterUnavailable } from "../../backup/backup.ts";
 import { Destination, type DestinationOptions } from "../../backup/destination.ts";
 import { type BackupKey, badKeyError, findBackupKey } from "../../backup/encryption/key-file.ts";
 import { encryptionFor, formatEncryption } from "../../backup/encryption/recipients.ts";
+import { checkS3Settings } from "../../backup/s3/check-settings.ts";
 import { BackupTarget, storageAt, TargetError } from "../../backup/target.ts";
 import { type BackupEvent, formatEvent, isWarning } from "../../backup/writing/events.ts";
 import { OlderStoreError, OtherStoreError } from "../../backup/writing/ownership.ts";
@@ -100,6 +101,19 @@ export async function loadKey(
     return { key };
   } catch (error) {
     return describeFailure(error);
+  }
+}
+
+/**
+ * Returns a failure if a backup to this location can never work. The target is not contacted. A folder
+ * is not examined either, because its volume can be mounted or repaired later.
+ */
+export async function checkLocation(location: string): Promise<Failure | null> {
+  try {
+    if (location.startsWith("s3://")) await checkS3Settings(location, process.env);
+    return null;
+  } catch (error) {
+    return describeFailure(new TargetError("back up to", location, error));
   }
 }
 
