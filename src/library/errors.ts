@@ -84,6 +84,7 @@ export type ErrorCode =
   | "request-too-large"
   | "result-not-kept"
   | "revision-unavailable"
+  | "schedule-stalled"
   | "secret-exposed"
   | "secret-unreadable"
   | "store-full"

@@ -453,6 +453,14 @@ export async function rewindSchedules(root: KeyCalls, keys: QueueKeys): Promise<
   return changes.length > 0;
 }
 
+/** @internal The run at the time `at`, whose `job` was not added. */
+export type SkippedRun = Pick<ScheduleRecord, "timing" | "lastAt"> & {
+  readonly name: string;
+  readonly at: number;
+  readonly skipped: number;
+  readonly job: JobRecord;
+};
+
 /**
  * @internal Adds the job for a due trigger key and advances the schedule, unless another worker has
  * already done so. Any further runs missed before `now` are skipped. Returns false if the schedule
@@ -462,6 +470,7 @@ export async function runTrigger(
   root: KeyCalls,
   keys: QueueKeys,
   { key, now }: { readonly key: string; readonly now: number },
+  onSkipped?: (run: SkippedRun) => void,
 ): Promise<boolean> {
   const { at, name } = parseTrigger(keys, key);
   const entry = await root.get(keys.repeat + name);
@@ -487,8 +496,8 @@ export async function runTrigger(
       return isSettled(await commit(replaceSteps(keys, name, { before, after })));
   }
   const nextAt = nextRun(before.timing, { last: at, now });
+  const job = jobOfSchedule(before, { id: jobIdOf(name, at), name, now });
   if (!(await waitsForPrevious(root, keys, name, before))) {
-    const job = jobOfSchedule(before, { id: jobIdOf(name, at), name, now });
     const added = await commit(
       [
         ...replaceSteps(keys, name, { before, after: { ...record, nextAt, lastAt: at } }),
@@ -502,7 +511,10 @@ export async function runTrigger(
   // worker has already advanced the schedule. In the first case, the transaction below records this
   // run as skipped. In the second case, it fails and records nothing.
   const after = { ...record, nextAt, skipped: (before.skipped ?? 0) + 1 };
-  return isSettled(await commit(replaceSteps(keys, name, { before, after })));
+  const recorded = await commit(replaceSteps(keys, name, { before, after }));
+  const { timing, lastAt } = before;
+  if (recorded.succeeded) onSkipped?.({ name, timing, at, lastAt, skipped: after.skipped, job });
+  return isSettled(recorded);
 }
 
 /** Returns whether the schedule has `checksPrevious`, and its last job is waiting or delayed. */

@@ -139,3 +139,23 @@ test("without a `limit`, `list` and `groups` return everything", async (t) => {
   expect(await queue.list({ state: "waiting" })).toHaveLength(1010);
   expect(await queue.groups()).toHaveLength(1010);
 });
+
+test.simulated.long(
+  "a run that holds up its schedule for ten minutes is reported once",
+  async (t) => {
+    t.wrongResult("The schedule stopped without a report.");
+    const queue = t.boat.queue("q");
+    const [ids, errors] = [[], []];
+    const handler = ({ id }) => (ids.push(id) === 1 ? gate().opened : undefined);
+    await queue.work(handler, { ttlMs: 600_000, onError: (error) => errors.push(error) });
+    await queue.repeat("s", null, { everyMs: 60_000, overlap: "skip" });
+    await t.sleep(10.5 * 60_000);
+    expect(errors).toEqual([]);
+    await t.sleep(3 * 60_000);
+    expect(errors).toMatchObject([
+      { code: "schedule-stalled", message: expect.stringContaining(`queue.cancel("${ids[0]}")`) },
+    ]);
+    await queue.cancel(ids[0]);
+    await t.within(120_000, () => expect(ids.length).toBeGreaterThan(1));
+  },
+);

@@ -48,6 +48,12 @@ export class Reports {
     );
   };
 
+  readonly onStalled = (error: BoatError): void => {
+    this.#report(error, undefined, () =>
+      this.#warn(error.code as ForwardedErrorCode, error.message),
+    );
+  };
+
   /**
    * Records the start of a job and returns the function that reports its completion, or null if the
    * worker has no `onCompleted`.

@@ -4,21 +4,23 @@
  */
 import { toSafeMessage } from "../../../base/safe-message.ts";
 import { parseTrigger } from "../../../operations/queues/queue-keys.ts";
-import { quote } from "../../errors.ts";
+import { type BoatError, quote } from "../../errors.ts";
 import type { KeyCalls } from "../../key-calls.ts";
 import { Alarm } from "../../recipes/alarm.ts";
 import { type Host, retryMs } from "../../recipes/host.ts";
 import { Retries } from "../../recipes/retries.ts";
 import { isFullError, type QueueKeys } from "../jobs.ts";
 import { setBackMsMax } from "../schedule-times.ts";
-import { rewindSchedules, runTrigger } from "../schedules.ts";
+import { rewindSchedules, runTrigger, type SkippedRun } from "../schedules.ts";
 import { waitMsMax } from "./due-jobs.ts";
+import { StalledSchedules } from "./stalled-schedules.ts";
 
 const triggersMax = 100;
 
 type SchedulerOptions = {
   readonly signal: AbortSignal;
   readonly onError: (error: unknown) => void;
+  readonly onStalled: (error: BoatError) => void;
 };
 
 /** @internal */
@@ -27,6 +29,7 @@ export class Scheduler {
   readonly #keys: QueueKeys;
   readonly #options: SchedulerOptions;
   readonly #alarm: Alarm;
+  readonly #stalled: StalledSchedules;
   /** The local clock time of the next check. */
   #dueAt = 0;
   /**
@@ -41,6 +44,7 @@ export class Scheduler {
     this.#keys = keys;
     this.#options = options;
     this.#alarm = new Alarm(host, options.signal);
+    this.#stalled = new StalledSchedules(host, keys, options.onStalled);
   }
 
   /** Triggers an immediate check. Call this when the schedules may have changed. */
@@ -110,8 +114,10 @@ export class Scheduler {
   /** Like `runTrigger`, but a "store-full" error names the schedule. */
   async #runTrigger(root: KeyCalls, key: string, now: number): Promise<boolean> {
     const keys = this.#keys;
+    const onSkipped = (run: SkippedRun): void =>
+      void this.#stalled.onSkipped(root, run).catch(this.#options.onError);
     try {
-      return await runTrigger(root, keys, { key, now });
+      return await runTrigger(root, keys, { key, now }, onSkipped);
     } catch (error) {
       if (!isFullError(error)) throw error;
       const schedule = `schedule ${quote(parseTrigger(keys, key).name)} in queue ${quote(keys.name)}`;

@@ -121,7 +121,7 @@ export class Worker {
       reports,
       awaitLateJobs,
     });
-    this.#scheduler = new Scheduler(host, keys, { signal, onError });
+    this.#scheduler = new Scheduler(host, keys, { signal, onError, onStalled: reports.onStalled });
     this.#idleCheck = new IdleCheck(host, {
       keys,
       signal,
