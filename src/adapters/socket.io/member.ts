@@ -8,6 +8,9 @@
  * A server writes its key only while it is subscribed, and a request lists the keys in the
  * transaction that publishes it. Each listed server therefore receives the request. Events flow in
  * "registering" too, so they never depend on the key.
+ *
+ * If the store is replaced, all keys are lost, and the servers write them again one by one. No list
+ * of the keys counts as complete until they have had `rejoinMs` to do so.
  */
 
 import { assert, must, unreachable } from "../../base/assert.ts";
@@ -28,7 +31,7 @@ import {
   type ReplyMessage,
 } from "./messages.ts";
 import type { Settings } from "./options.ts";
-import { Outbox, retryMsMax } from "./outbox.ts";
+import { Outbox } from "./outbox.ts";
 import { PartJoiner } from "./parts.ts";
 import { Presence } from "./presence.ts";
 import { Request, type RequestHandlers } from "./request.ts";
@@ -46,6 +49,12 @@ type State = keyof typeof nextStates;
 
 /** How long the first sockets wait for the key to be written, and `io.close()` for its deletion. */
 const waitMsMax = 1000;
+
+/** The longest delay between two attempts to subscribe or to write the key. */
+const retryMsMax = 2000;
+
+/** Covers the renewal of a lease, by which a server notices the new store, and one retry. */
+const rejoinMs = 4000;
 
 const emptyResult: Reply = { type: "result", values: [] };
 
@@ -71,6 +80,8 @@ export class Member {
   readonly #joined = Promise.withResolvers<void>();
   readonly #ready: Promise<void>;
   #isStarting = true;
+  /** The time from which a list of the keys is complete. Null until a new store has responded. */
+  #completeFrom: number | null = Number.NEGATIVE_INFINITY;
 
   constructor(boat: Boat, settings: Settings) {
     this.#boat = boat;
@@ -81,6 +92,8 @@ export class Member {
     this.#parts = new PartJoiner(this.#host.clock);
     const removeListener = callOnAbort([this.#host.closed], () => void this.#close());
     callOnAbort([this.#closed.signal], removeListener);
+    const stopListening = this.#host.onStoreReplaced(() => (this.#completeFrom = null));
+    callOnAbort([this.#closed.signal], stopListening);
     this.#ready = sleep(this.#host, waitMsMax, { until: this.#joined.promise }).then(() => {
       this.#isStarting = false;
     });
@@ -111,7 +124,8 @@ export class Member {
 
   async countServers(): Promise<number> {
     await this.#joined.promise;
-    return 1 + this.#others(await this.#presence.list()).length;
+    const list = (): Promise<string[]> => this.#presence.list();
+    return 1 + (await this.#otherServers(list, () => true)).length;
   }
 
   /** Encodes a request, which can throw, and returns the function that sends it. */
@@ -131,19 +145,43 @@ export class Member {
         this.outbox.holdUntil(this.#subscribed.promise);
       const failure = this.#failure;
       if (failure !== null) queueMicrotask(() => request.fail(failure));
-      this.outbox
-        .sendWith(message, { list: { prefix: this.#presence.prefix } })
-        .then((page) => this.#presence.serversIn(must(page, "the transaction lists the keys")))
+      const publish = async (): Promise<string[]> => {
+        const page = await this.outbox.sendWith(message, {
+          list: { prefix: this.#presence.prefix },
+        });
+        return await this.#presence.serversIn(must(page, "the transaction lists the keys"));
+      };
+      this.#otherServers(publish, () => !message.hasEffect && this.requests.has(requestId))
         .then(
-          (servers) => request.onPublished(this.#others(servers)),
+          (servers) => request.onPublished(servers),
           (error: unknown) => request.fail(error),
         )
         .catch(this.#settings.onError);
     };
   }
 
-  #others(ids: readonly string[]): string[] {
-    return ids.filter((id) => id !== this.outbox.id);
+  /** Returns the other servers. If `list` may have omitted some, it is repeated later, or this fails. */
+  async #otherServers(list: () => Promise<string[]>, canRepeat: () => boolean): Promise<string[]> {
+    const { clock, wait } = this.#host;
+    const { signal } = this.#closed;
+    for (;;) {
+      const listedAt = clock.now();
+      const ids = await list();
+      const completeFrom = this.#onStoreResponded();
+      if (listedAt >= completeFrom) return ids.filter((id) => id !== this.outbox.id);
+      if (canRepeat()) await wait(sleep(this.#host, completeFrom - clock.now(), { signal }));
+      if (signal.aborted || !canRepeat())
+        throw new BoatError(
+          "the store has been replaced, and some Socket.IO servers may not have joined it yet",
+          { code: "replaced", applied: "unknown" },
+        );
+    }
+  }
+
+  /** A store that is being restored keeps all servers waiting, so their time begins only now. */
+  #onStoreResponded(): number {
+    this.#completeFrom ??= this.#host.clock.now() + rejoinMs;
+    return this.#completeFrom;
   }
 
   /** Does nothing if the member has been closed, which can happen during any `await`. */
@@ -199,6 +237,7 @@ export class Member {
           return await this.#presence.release();
         }
         await this.#presence.register(signal);
+        this.#onStoreResponded();
         this.#enter("present");
         return this.#endJoining();
       }

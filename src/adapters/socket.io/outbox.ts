@@ -29,8 +29,7 @@ export type Encoded = {
   readonly hasEffect: boolean;
 };
 
-/** @internal */
-export const retryMsMax = 5000;
+const retryMsMax = 5000;
 
 /** The errors after which a notice of the loss would fail in the same way. */
 const lastingCodes: readonly unknown[] = [
@@ -85,15 +84,23 @@ export class Outbox {
     });
   }
 
-  /** Keeps the later messages, in their order, until the promise has resolved. */
+  /** Keeps the later messages, in their order, until the promise has resolved or `dispose` begins. */
   holdUntil(ready: Promise<void>): void {
     if (this.#held !== null) return;
     const held: (() => void)[] = [];
     this.#held = held;
-    void ready.then(() => {
-      this.#held = null;
-      for (const start of held) start();
-    });
+    const { running } = this.#host.workers;
+    // `dispose` stops the workers first, and then waits for the writes that the client knows of.
+    const release = {
+      stopWithin: async (): Promise<never[]> => {
+        if (!running.delete(release)) return [];
+        this.#held = null;
+        for (const start of held) start();
+        return [];
+      },
+    };
+    running.add(release);
+    void ready.then(release.stopWithin);
   }
 
   /** Sends one part at a time, so that a large reply does not delay this client's other writes. */

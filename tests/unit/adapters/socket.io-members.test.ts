@@ -2,10 +2,10 @@
  * Runs the life cycle of Socket.IO's servers through the faults of a simulated cluster. The servers
  * have no ports, and each has one stand-in for a socket, so that only simulated time passes.
  */
-import { expect, onTestFinished, test } from "bun:test";
+import { describe, expect, onTestFinished, test } from "bun:test";
 import { Server } from "socket.io";
 import { PartJoiner, split } from "../../../src/adapters/socket.io/parts.ts";
-import { createAdapter } from "../../../src/adapters/socket.io.ts";
+import { createAdapter, Emitter } from "../../../src/adapters/socket.io.ts";
 import { watcherLimits } from "../../../src/operations/watch-messages.ts";
 import { testCluster } from "../../../src/testing.ts";
 import { errorOf, times, useBench } from "../library/recipe-support.ts";
@@ -93,6 +93,101 @@ test.each([
   await lose();
   await t.cluster.advance("15s");
   expect(await a.ids()).toEqual(["a", "b"]);
+});
+
+/** Replaces the store. The second server cannot write its key for a second. */
+async function startTwoInNewStore(onMissed = (_server) => undefined) {
+  const [a, b] = [
+    await start(t.boat, "a", { onMissed: () => onMissed(a) }),
+    await start(t.other, "b"),
+  ];
+  t.other.lease = () => Promise.reject(new Error());
+  const replaced = new Promise((resolve) => t.boat.host().onStoreReplaced(resolve));
+  t.cluster.reinstall();
+  await t.boat.host().wait(replaced);
+  await t.cluster.advance("300ms");
+  delete t.other.lease;
+  return [a, b];
+}
+
+test("after the store was replaced, `fetchSockets` and `serverCount` wait for all servers", async () => {
+  const found = [];
+  const [a] = await startTwoInNewStore(async ({ ids }) => found.push(await ids()));
+  const { adapter } = a.io.sockets;
+  const startedAt = t.cluster.now;
+  const results = Promise.all([a.ids(), adapter.allRooms(), adapter.serverCount()]);
+  expect(await results).toEqual([["a", "b"], new Set(["a", "b"]), 2]);
+  expect(t.cluster.now - startedAt).toBeLessThan(4000);
+  await t.cluster.advance("100ms");
+  expect(found).toEqual([["a", "b"]]);
+});
+
+test("after the store was replaced, requests with an effect fail for a while, and are not repeated", async () => {
+  const [a, b] = await startTwoInNewStore();
+  let asked = 0;
+  b.io.on("ask", (ack) => ack(++asked));
+  const counts = [];
+  const packet = { type: 2, data: ["say", "hello"] };
+  a.io.sockets.adapter.broadcastWithAck(packet, { rooms: new Set(["empty"]) }, (count) =>
+    counts.push(count),
+  );
+  expect((await errorOf(a.io.serverSideEmitWithAck("ask"))).code).toBe("replaced");
+  await t.cluster.advance("4s");
+  // Only the local count has arrived, so Socket.IO's timeout would fire.
+  expect([counts, await a.io.serverSideEmitWithAck("ask")]).toEqual([[0], [2]]);
+});
+
+test("the servers' time to rejoin begins when the new store accepts writes", async () => {
+  const [a] = await startTwo();
+  // A store that is being restored rejects the servers. `a` happens to be the first to try again.
+  for (const boat of [t.boat, t.other]) boat.lease = () => Promise.reject(new Error());
+  t.cluster.reinstall();
+  await t.cluster.advance("60s");
+  delete t.boat.lease;
+  while ((await keys()).length === 0) await t.cluster.advance("50ms");
+  const ids = a.ids();
+  await t.cluster.advance("1900ms");
+  delete t.other.lease;
+  expect(await ids).toEqual(["a", "b"]);
+});
+
+test("closing a server ends its wait for the others to rejoin", async () => {
+  const [a] = await startTwoInNewStore();
+  const errors = Promise.all([errorOf(a.ids()), errorOf(a.io.sockets.adapter.serverCount())]);
+  await t.cluster.advance("100ms");
+  await a.close();
+  expect((await errors).map(({ code }) => code)).toEqual(["closed", "replaced"]);
+});
+
+describe.each([
+  ["an emitter", (onError) => new Emitter(t.boat, { onError })],
+  ["a server", async (onError) => (await start(t.boat, "a", { onError })).io],
+  [
+    "a new server behind its first request",
+    (onError) => {
+      const io = new Server({ adapter: createAdapter(t.boat, { onError }) });
+      io.fetchSockets().catch(() => undefined);
+      return io;
+    },
+  ],
+])("the events of %s", (_, create) => {
+  async function emitAndEnd(end) {
+    const b = await start(t.other, "b");
+    const errors = [];
+    const sender = await create((error) => errors.push(error));
+    for (const at of [1, 2, 3]) sender.emit("say", at);
+    await end();
+    await t.cluster.advance("1s");
+    return [b.events.length, errors.length];
+  }
+
+  test("are sent by `dispose`", async () => {
+    expect(await emitAndEnd(() => t.boat.dispose())).toEqual([3, 0]);
+  });
+
+  test("are reported if `close` gives them up", async () => {
+    expect(await emitAndEnd(() => t.boat.close())).toEqual([0, 3]);
+  });
 });
 
 test("a named key needs only the right to the channels, even if its quota is full", async () => {
