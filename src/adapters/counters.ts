@@ -4,7 +4,8 @@
  *
  * A name has two keys (operations/counter-keys.ts). The store may evict the *window key*, so that a
  * flood of names causes no refusals. Blocks and counters without a TTL are in the *lasting key*,
- * which is never evicted, and which takes precedence if both exist.
+ * which is never evicted, and which takes precedence if both exist. A full quota can refuse a new
+ * lasting key, but never a window key, so a block that does not fit is stored in the window key.
  */
 import { createHash } from "node:crypto";
 import { idLimits } from "../base/ids.ts";
@@ -12,6 +13,7 @@ import type { Boat } from "../library/boat.ts";
 import type { CallOptions } from "../library/calls.ts";
 import type { Entry } from "../library/entry.ts";
 import { BoatError } from "../library/errors.ts";
+import { type ForwardedErrorCode, warn } from "../library/recipes/warnings.ts";
 import type {
   Transaction,
   TxnCondition,
@@ -21,6 +23,7 @@ import type {
 } from "../library/transaction.ts";
 import { counterKeyOf, windowKeyOf, windowMark } from "../operations/counter-keys.ts";
 import { storeLimits } from "../operations/limits.ts";
+import { invalidArgument } from "./options.ts";
 import { StoreTime } from "./store-time.ts";
 
 /** A counter's value, and the time until it expires, which may be infinite. */
@@ -36,16 +39,20 @@ export type Block = { readonly name: string; readonly ttlMs: number };
 /** Whether a hit was counted, and the window's counter, which a refused hit leaves as it was. */
 export type Hit = { readonly isCounted: boolean; readonly count: Count | null };
 
+type Keys = Readonly<Record<"window" | "lasting", string>>;
+
 const { leaseMsMin, leaseMsMax } = storeLimits;
 
 /** Names often come from requests. Longer ones are hashed, so that each takes little space. */
 const nameLengthMax = 200;
 
 export class Counters {
+  readonly #adapter: string;
   readonly #root: Boat;
   readonly #prefix: string;
   readonly #options: CallOptions;
   readonly #time: StoreTime;
+  #hasWarned = false;
 
   /** `adapter` is the class that error messages name. */
   constructor(adapter: string, boat: Boat, { prefix, timeoutMs }: Settings) {
@@ -59,6 +66,7 @@ export class Counters {
       "`timeoutMs` must be a positive number",
     );
     const scope = boat.scope();
+    this.#adapter = adapter;
     this.#root = scope.root;
     this.#prefix = scope.prefix + prefix;
     this.#options = timeoutMs === undefined ? {} : { timeoutMs };
@@ -106,22 +114,36 @@ export class Counters {
    */
   async hitOrBlock(window: Window, block: Block): Promise<[Hit, Count | null]> {
     const key = this.#keysOf(window.name).window;
-    const blockKey = this.#keysOf(block.name).lasting;
+    const keys = this.#keysOf(block.name);
+    const isOpen = isBelow(key, window.limit);
+    const readBlock: TxnStep[] = [{ get: keys.lasting }, { get: keys.window }];
     const { succeeded, results } = await this.#sendForCount({
-      if: [isBelow(key, window.limit), { key: blockKey, exists: false }],
+      if: [isOpen, { key: keys.lasting, exists: false }, { key: keys.window, exists: false }],
       do: addSteps(key, 1, window.ttlMs),
-      else: [{ get: key }, { delete: key }, ...addSteps(blockKey, 0, block.ttlMs)],
+      else: [{ get: key }, ...readBlock],
     });
     const count = await this.#countOf(results[succeeded ? 1 : 0], window.ttlMs);
-    const blocked = succeeded ? null : await this.#countOf(results.at(-1), block.ttlMs);
-    return [{ isCounted: succeeded, count }, blocked];
+    if (succeeded) return [{ isCounted: true, count }, null];
+    let [lasting, evictable] = results.slice(-2);
+    if (lasting === null && evictable === null) {
+      // The window is open again if another refused hit has started the block in the meantime.
+      const started = await this.#storeBlock(keys, block.ttlMs, (start) => ({
+        if: [isOpen],
+        do: readBlock,
+        else: [{ delete: key }, start(0), ...readBlock],
+      }));
+      [lasting, evictable] = started.results.slice(-2);
+    } else if (lasting === null) {
+      // The store evicts the window key that was written longest ago.
+      await this.#addIfPresent(keys.window, 0);
+    }
+    return [{ isCounted: false, count }, await this.#countOf(lasting ?? evictable, block.ttlMs)];
   }
 
   /** Subtracts 1 from the counter that `addToWindow` uses for this TTL, unless it has expired. */
   async takeBack(name: string, ttlMs: number): Promise<void> {
     const { window, lasting } = this.#keysOf(name);
-    const key = ttlMs === Infinity ? lasting : window;
-    await this.#send({ if: [{ key, exists: true }], do: [{ increment: key, by: -1 }] });
+    await this.#addIfPresent(ttlMs === Infinity ? lasting : window, -1);
   }
 
   /** Replaces a counter and its TTL. */
@@ -130,12 +152,14 @@ export class Counters {
     value: number,
     { ttlMs, isBlock }: { readonly ttlMs: number; readonly isBlock: boolean },
   ): Promise<Count> {
-    const { window, lasting } = this.#keysOf(name);
-    const key = isBlock || ttlMs === Infinity ? lasting : window;
+    const keys = this.#keysOf(name);
     // A put would neither be limited to the rate limits' share, nor be accepted by a full store.
-    await this.#send({
-      do: [{ delete: window }, { delete: lasting }, increment(key, value, ttlMs)],
+    const replace = (step: TxnStep): Transaction => ({
+      do: [{ delete: keys.window }, { delete: keys.lasting }, step],
     });
+    const key = ttlMs === Infinity ? keys.lasting : keys.window;
+    if (isBlock) await this.#storeBlock(keys, ttlMs, (start) => replace(start(value)));
+    else await this.#send(replace(increment(key, value, ttlMs)));
     return { value, resetMs: ttlMs };
   }
 
@@ -156,7 +180,31 @@ export class Counters {
     return results.includes(true);
   }
 
-  #keysOf(name: string): Readonly<Record<"window" | "lasting", string>> {
+  /** Sends a transaction that starts a block. `start` returns the step that creates the block's key. */
+  async #storeBlock(
+    { lasting, window }: Keys,
+    ttlMs: number,
+    transactionWith: (start: (value: number) => TxnStep) => Transaction,
+  ): Promise<TxnResult> {
+    try {
+      return await this.#send(transactionWith((value) => increment(lasting, value, ttlMs)));
+    } catch (error) {
+      if (!(error instanceof BoatError) || error.code !== "store-full") throw error;
+      const text = `${this.#adapter}: new blocks do not fit, so a flood can evict them like windows: ${error.message}`;
+      if (!this.#hasWarned) warn(error.code as ForwardedErrorCode, text);
+      this.#hasWarned = true;
+      // Only a window key with a TTL is accepted in a full quota.
+      return await this.#send(
+        transactionWith((value) => increment(window, value, clampTtl(ttlMs))),
+      );
+    }
+  }
+
+  async #addIfPresent(key: string, by: number): Promise<void> {
+    await this.#send({ if: [{ key, exists: true }], do: [{ increment: key, by }] });
+  }
+
+  #keysOf(name: string): Keys {
     const kept = this.#prefix + name.slice(0, nameLengthMax).toWellFormed();
     // A shortened name is longer than `nameLengthMax`, so it cannot equal a name that is kept. With
     // the mark at its end, a name could reach the window key of another name.
@@ -184,15 +232,6 @@ export class Counters {
   #send(transaction: Transaction): Promise<TxnResult> {
     return this.#root.txn(transaction, this.#options);
   }
-}
-
-export const invalidArgument = (message: string): BoatError =>
-  new BoatError(message, { code: "invalid-argument", applied: "no" });
-
-/** Other fields are ignored, as they are by the libraries' own stores. */
-export function checkIsObject(adapter: string, options: unknown): void {
-  if (typeof options !== "object" || options === null)
-    throw invalidArgument(`${adapter}: the options must be an object`);
 }
 
 const clampTtl = (ttlMs: number): number => Math.min(Math.max(ttlMs, leaseMsMin), leaseMsMax);

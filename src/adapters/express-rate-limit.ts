@@ -3,7 +3,12 @@ import { createHash } from "node:crypto";
 import { Boat } from "../library/boat.ts";
 import { BoatError } from "../library/errors.ts";
 import { type ForwardedErrorCode, warn } from "../library/recipes/warnings.ts";
-import { type Count, Counters, checkIsObject } from "./counters.ts";
+import { type Count, Counters } from "./counters.ts";
+import { checkRedisOptions, type Refusals } from "./options.ts";
+
+const refusals: Refusals = {
+  resetExpiryOnChange: { advice: "remove it, because windows are fixed", unless: [false] },
+};
 
 /** Options for `RateLimitStore` and `BoatThrottlerStorage`. */
 export type LimiterStoreOptions = {
@@ -30,7 +35,7 @@ export class RateLimitStore {
 
   /** Creates a store that uses a client from `connect` or `open`. */
   constructor(boat: Boat, options: LimiterStoreOptions = {}) {
-    checkIsObject("RateLimitStore", options);
+    checkRedisOptions("RateLimitStore", options, refusals);
     const { prefix: given = "rl:", timeoutMs } = options;
     // Otherwise, client 21 of `api` would share the counter of client 1 of `api2`.
     const prefix = typeof given === "string" && Boat.isWidePrefix(given) ? `${given}:` : given;

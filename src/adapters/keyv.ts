@@ -14,6 +14,17 @@ import { type KeyStorage, keyStorageOf, storedTtlMs } from "./key-storage.ts";
 import { deleteAll, pagesOf } from "./keyv/batches.ts";
 import { Instances } from "./keyv/instances.ts";
 import { hasNoNamespace, keyv6Separator, withMark, withoutMark } from "./keyv/namespaces.ts";
+import { checkRedisOptions, type Refusals } from "./options.ts";
+
+const refusals: Refusals = {
+  namespace: { advice: "pass `namespace` to `new Keyv`", unless: [""] },
+  namespaceSeparator: {
+    advice: "in Keyv 6, set `keyv.store.namespaceSeparator`",
+    unless: [keyv6Separator],
+  },
+  noNamespaceAffectsAll: { advice: "clear or iterate over each namespace", unless: [false] },
+  connectionTimeout: { advice: "pass `timeoutMs` to `connect`" },
+};
 
 /** A Keyv store backed by a rusty-boat cluster. Pass an instance to `new Keyv({ store })`. */
 export class KeyvBoat {
@@ -26,9 +37,7 @@ export class KeyvBoat {
   readonly #storage: KeyStorage;
   readonly #prefix: string;
   readonly #instances = new Instances();
-  /** The placeholders that `iterator` has given to Keyv 6, and the prefixes that they stand for. */
-  readonly #placeholders = new Map<string, string>();
-  #placeholderCount = 0;
+  readonly #throwsOnErrors: boolean;
 
   /**
    * Creates a store. With `cache`, it keeps its values in the cache of that name, which evicts them.
@@ -43,13 +52,17 @@ export class KeyvBoat {
       readonly widePrefixes?: boolean;
     } = {},
   ) {
+    checkRedisOptions("KeyvBoat", options, refusals);
     const { cache, prefix = cache === undefined ? "keyv/" : "" } = options;
     Boat.checkWidePrefix(prefix, options, "KeyvBoat");
     this.#storage = keyStorageOf(boat, cache);
     this.#prefix = prefix;
+    this.#throwsOnErrors = ["throwOnErrors", "throwOnConnectError"].some((name) =>
+      Reflect.get(options, name),
+    );
   }
 
-  /** The namespace with which Keyv 5 prefixes every key. Keyv 6 does not set it. */
+  /** The namespace with which Keyv 5 prefixes every key. With Keyv 6, setting it is an error. */
   get namespace(): string | undefined {
     return this.#instances.namespace;
   }
@@ -83,8 +96,8 @@ export class KeyvBoat {
   async getMany<Value = string>(keys: string[]): Promise<(Value | undefined)[]> {
     const reads = keys.map((key) => this.get<Value>(key));
     // Keyv 5 treats a failed read as a miss, but does not catch the errors of this method.
-    const { hasKeyv5 } = this.#instances;
-    return await Promise.all(hasKeyv5 ? reads.map((read) => read.catch(() => undefined)) : reads);
+    const isQuiet = this.#instances.hasKeyv5 && !this.#throwsOnErrors;
+    return await Promise.all(isQuiet ? reads.map((read) => read.catch(() => undefined)) : reads);
   }
 
   /**
@@ -101,11 +114,7 @@ export class KeyvBoat {
 
   /** Deletes a key and returns whether it existed. */
   async delete(key: string): Promise<boolean> {
-    const prefix = this.#placeholders.get(key);
-    if (prefix === undefined) return await this.#storage.delete(this.#prefix + key);
-    this.#placeholders.delete(key);
-    await this.#storage.clearPrefix(prefix);
-    return true;
+    return await this.#storage.delete(this.#prefix + key);
   }
 
   /**
@@ -124,32 +133,12 @@ export class KeyvBoat {
 
   /** Iterates over the key-value pairs in the namespace, or over those that have no namespace. */
   async *iterator(namespace = this.namespace): AsyncGenerator<[key: string, value: string], void> {
-    if (namespace && this.#instances.areAllKeyv6 && (yield* this.#offerPlaceholder(namespace)))
-      return;
-    const start = namespace ? `${namespace}:` : "";
+    // Keyv 6 does not say which separator it uses, but it skips the keys of other namespaces itself.
+    const start = namespace ? namespace + (this.#instances.hasKeyv6 ? "" : ":") : "";
     for await (const page of pagesOf(this.#storage, this.#prefix + start)) {
       for (const { key, value } of namespace ? page : page.filter(hasNoNamespace))
         yield [start + key, withoutMark(value)];
     }
-  }
-
-  /**
-   * To clear a namespace, Keyv 6 collects the keys from `iterator`, and awaits a `delete` for each.
-   * This method yields one placeholder, whose deletion clears the whole namespace, and returns true
-   * if the caller has not read its value. Keyv's own `iterator` does read the value, and skips the
-   * placeholder because the value is undefined.
-   */
-  *#offerPlaceholder(namespace: string): Generator<[key: string, value: string], boolean> {
-    const start = namespace + keyv6Separator;
-    // No real key has this name, because the store rejects lone surrogates.
-    const key = `${start}\ud800${this.#placeholderCount++}`;
-    let wantsValues = false;
-    const get = (): undefined => {
-      wantsValues = true;
-    };
-    yield Object.defineProperty<[string, string]>([key, ""], 1, { get });
-    if (!wantsValues) this.#placeholders.set(key, this.#prefix + start);
-    return !wantsValues;
   }
 
   /** Keyv 5 drops the errors of `clear` by default, so the error is a warning too. */

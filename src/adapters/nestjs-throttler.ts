@@ -4,17 +4,9 @@
  * starts at zero when a block ends.
  */
 import type { Boat } from "../library/boat.ts";
-import { BoatError } from "../library/errors.ts";
-import {
-  type Block,
-  type Count,
-  Counters,
-  checkIsObject,
-  type Hit,
-  invalidArgument,
-  type Window,
-} from "./counters.ts";
+import { type Block, type Count, Counters, type Hit, type Window } from "./counters.ts";
 import type { LimiterStoreOptions } from "./express-rate-limit.ts";
+import { checkRedisOptions, invalidArgument, ioredisRefusals } from "./options.ts";
 
 /** The result of a hit. The times are in seconds. */
 export type ThrottlerRecord = {
@@ -30,7 +22,7 @@ export class BoatThrottlerStorage {
 
   /** Creates a storage that uses a client from `connect` or `open`. */
   constructor(boat: Boat, options: LimiterStoreOptions = {}) {
-    checkIsObject("BoatThrottlerStorage", options);
+    checkRedisOptions("BoatThrottlerStorage", options, ioredisRefusals);
     const { prefix = "throttler:", timeoutMs } = options;
     this.#counters = new Counters("BoatThrottlerStorage", boat, { prefix, timeoutMs });
   }
@@ -64,12 +56,7 @@ export class BoatThrottlerStorage {
   }
 
   async #count(window: Window, block: Block): Promise<[Hit, Count | null]> {
-    try {
-      if (block.ttlMs > 0) return await this.#counters.hitOrBlock(window, block);
-    } catch (error) {
-      // A block is never evicted, so a new one may not fit.
-      if (!(error instanceof BoatError) || error.code !== "store-full") throw error;
-    }
+    if (block.ttlMs > 0) return await this.#counters.hitOrBlock(window, block);
     return [await this.#counters.hit(window), null];
   }
 }

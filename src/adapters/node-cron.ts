@@ -4,6 +4,7 @@
  */
 import type { Boat } from "../library/boat.ts";
 import { BoatError, ConditionFailedError } from "../library/errors.ts";
+import { checkRedisOptions, prefixRefusal } from "./options.ts";
 
 /** The interface that node-cron expects a run coordinator to implement. */
 export type RunCoordinator = {
@@ -23,8 +24,10 @@ const rememberMsMin = 3_600_000;
  */
 export function runCoordinator(
   boat: Boat,
-  { prefix = "node-cron/" }: { readonly prefix?: string } = {},
+  options: { readonly prefix?: string } = {},
 ): RunCoordinator {
+  checkRedisOptions("runCoordinator", options, { keyPrefix: prefixRefusal });
+  const { prefix = "node-cron/" } = options;
   const shouldRun = async (key: string, ttlMs: number): Promise<boolean> => {
     try {
       await boat.put(prefix + key, "", { ifAbsent: true, ttlMs: Math.max(ttlMs, rememberMsMin) });

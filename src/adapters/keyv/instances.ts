@@ -3,6 +3,7 @@
  * and so can the application. Keyv 5 then also sets the store's `namespace`, which overwrites
  * the namespace of any other instance.
  */
+import { invalidArgument } from "../options.ts";
 
 /** @internal */
 export class Instances {
@@ -16,10 +17,12 @@ export class Instances {
   }
 
   addKeyv6(): void {
+    if (this.#namespace) throw ignoredNamespaceError();
     this.#hasKeyv6 = true;
   }
 
   setNamespace(namespace: string | undefined): void {
+    if (namespace && this.#hasKeyv6) throw ignoredNamespaceError();
     this.#namespace = namespace;
     this.#namespaces.add(namespace);
   }
@@ -33,14 +36,13 @@ export class Instances {
     return this.#namespaces.size > 0;
   }
 
-  get areAllKeyv6(): boolean {
-    return this.#hasKeyv6 && !this.hasKeyv5;
+  get hasKeyv6(): boolean {
+    return this.#hasKeyv6;
   }
 
   /** Whether a call can come from an instance whose namespace is not `namespace`. */
   get isNamespaceAmbiguous(): boolean {
-    if (!this.hasKeyv5) return false;
-    return this.#hasKeyv6 || (this.#listenerCount > 1 && this.#namespaces.size > 1);
+    return this.#listenerCount > 1 && this.#namespaces.size > 1;
   }
 
   /** Returns whether the key starts with a namespace of Keyv 5. */
@@ -50,3 +52,8 @@ export class Instances {
     return false;
   }
 }
+
+const ignoredNamespaceError = (): Error =>
+  invalidArgument(
+    "KeyvBoat: Keyv 6 would ignore this store's `namespace`; pass `namespace` to `new Keyv`, and do not share the store with Keyv 5",
+  );

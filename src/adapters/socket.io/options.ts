@@ -1,9 +1,10 @@
 /** Checks the options of the adapter and the emitter, and fills in their defaults. */
 
 import { errorMessage } from "../../base/error.ts";
-import { Boat } from "../../library/boat.ts";
+import type { Boat } from "../../library/boat.ts";
 import { BoatError } from "../../library/errors.ts";
 import { limitedWarnings } from "../../library/recipes/warnings.ts";
+import { checkRedisOptions, type Refusals } from "../options.ts";
 import { messagePack } from "./message-pack.ts";
 
 /** Options for an `Emitter`. `key` and `parser` must be the same as the servers'. */
@@ -38,25 +39,18 @@ export type SocketIoOptions = EmitterOptions & {
 /** @internal */
 export type Settings = Required<Omit<SocketIoOptions, "publishOnSpecificResponseChannel">>;
 
-const emitterFields = ["key", "parser", "onError"];
-const adapterFields = ["requestsTimeout", "publishOnSpecificResponseChannel", "onMissed"];
+/** `channelPrefix` is the `key` of Redis's sharded adapter. */
+const refusals: Refusals = { channelPrefix: { advice: "use `key`" } };
 
 /** @internal */
 export const adapterSettingsOf = (boat: Boat, options: SocketIoOptions): Settings =>
-  settingsOf(boat, options, {
-    call: "createAdapter",
-    fields: [...emitterFields, ...adapterFields],
-  });
+  settingsOf(boat, options, "createAdapter");
 
 /** @internal */
 export const emitterSettingsOf = (boat: Boat, options: EmitterOptions): Settings =>
-  settingsOf(boat, options, { call: "Emitter", fields: emitterFields });
+  settingsOf(boat, options, "Emitter");
 
-function settingsOf(
-  boat: Boat,
-  options: SocketIoOptions,
-  { call, fields }: { readonly call: string; readonly fields: readonly string[] },
-): Settings {
+function settingsOf(boat: Boat, options: SocketIoOptions, call: string): Settings {
   const check = (isValid: boolean, text: string): void => {
     if (!isValid)
       throw new BoatError(`${call}: ${text}`, { code: "invalid-argument", applied: "no" });
@@ -66,7 +60,7 @@ function settingsOf(
     isClient(boat) && !isClient(options),
     "pass one client from `connect`, and then the options",
   );
-  Boat.checkFields(options, fields, call);
+  checkRedisOptions(call, options, refusals);
   const warn = limitedWarnings(boat.host().clock, "`onError` and `onMissed` see all of them");
   const {
     key = "socket.io",

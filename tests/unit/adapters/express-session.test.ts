@@ -105,7 +105,7 @@ test("bad arguments are rejected at once", () => {
   for (const ttlMs of [99, "1000", Number.NaN])
     expect(() => new BoatStore(t.boat, { ttlMs })).toThrow("BoatStore: `ttlMs` must be");
   expect(() => new BoatStore(t.boat, { ttl: 60 })).toThrow(
-    "BoatStore: `ttl` is unknown; use `ttlMs: ttl * 1000`",
+    "BoatStore: `ttl` is not supported; use `ttlMs: ttl * 1000`",
   );
 });
 

@@ -17,7 +17,7 @@ const versions = [
   [6, Keyv6],
 ] as const;
 
-describe.each(versions)("Keyv %d", (_, Keyv) => {
+describe.each(versions)("Keyv %d", (version, Keyv) => {
   const open = (options: object, keyvOptions: object) =>
     new Keyv({ store: new KeyvBoat(t.boat, options), ...keyvOptions });
 
@@ -64,7 +64,9 @@ describe.each(versions)("Keyv %d", (_, Keyv) => {
     expect(await Promise.all(others.map((other) => other.get("1")))).toEqual(["other", "other"]);
   });
 
-  test.each(["a", undefined])("the namespace %j is read and cleared in bulk", async (namespace) => {
+  // Keyv 6 itself deletes the keys of a namespace one at a time.
+  const inBulk = version === 6 ? [undefined] : ["a", undefined];
+  test.each(inBulk)("the namespace %j is read and cleared in bulk", async (namespace) => {
     const keyv = open({ cache: "profiles" }, { namespace });
     const keys = times(1100, (at) => `key:${at}`);
     await Promise.all(keys.map((key) => keyv.set(key, key)));
@@ -91,9 +93,9 @@ describe.each(versions)("Keyv %d", (_, Keyv) => {
 });
 
 test("an outage throws in Keyv 6 without a listener, and in Keyv 5 with `throwOnErrors`", async () => {
-  const store = new KeyvBoat(t.boat);
-  const throwing = [new Keyv6({ store }), new Keyv5({ store, throwOnErrors: true })];
-  const silent = [new Keyv6({ store }).on("error", () => {}), new Keyv5({ store })];
+  const open = (Keyv, options = {}) => new Keyv({ store: new KeyvBoat(t.boat), ...options });
+  const throwing = [open(Keyv6), open(Keyv5, { throwOnErrors: true })];
+  const silent = [open(Keyv6).on("error", () => {}), open(Keyv5)];
   t.cluster.partition([t.boat], [1]);
   const errors = await Promise.all(throwing.map((keyv) => errorOf(keyv.get("k"))));
   for (const error of errors) expect(error.message).toContain("no node answered");
@@ -134,10 +136,37 @@ test("two Keyv 6 instances can share a store, and clear their namespaces at the 
   expect(await Promise.all(all.map((keyv) => keyv.get("k:1")))).toEqual([undefined, 1, undefined]);
 });
 
-test.each(versions)("a store that Keyv 5 shares with Keyv %d refuses `clear`", async (_, Keyv) => {
+test.each(["::", ":", "/"])(
+  "with the separator %j, Keyv 6 lists and clears its own keys",
+  async (separator) => {
+    const [keyv, other] = ["a", "ab"].map((namespace) => {
+      const keyv = new Keyv6({ store: new KeyvBoat(t.boat), namespace });
+      keyv.store.namespaceSeparator = separator;
+      return keyv;
+    });
+    for (const one of [keyv, other]) await one.set("k", "v");
+    // Keyv 6.1 passes on every pair that its bridge yields, even one without a value.
+    expect(await Array.fromAsync(keyv.store.iterator(), ([key]) => key)).toEqual(["k"]);
+    await keyv.clear();
+    expect([await t.boat.count(), await other.get("k")]).toEqual([1, "v"]);
+  },
+);
+
+test("a namespace that Keyv 6 would ignore is refused, whether it is set before or after", () => {
+  const [before, after, ofKeyv5] = times(3, () => new KeyvBoat(t.boat));
+  before.namespace = "a";
+  new Keyv6({ store: after });
+  new Keyv5({ store: ofKeyv5 });
+  for (const store of [before, ofKeyv5])
+    expect(() => new Keyv6({ store })).toThrow("pass `namespace` to `new Keyv`");
+  expect(() => (after.namespace = "a")).toThrow("pass `namespace` to `new Keyv`");
+  after.namespace = undefined;
+});
+
+test("a store that Keyv 5 shares between namespaces refuses `clear`", async () => {
   const store = new KeyvBoat(t.boat);
   const pages = new Keyv5({ store, namespace: "pages", throwOnErrors: true });
-  const tokens = new Keyv({ store, namespace: "tokens" });
+  const tokens = new Keyv5({ store, namespace: "tokens" });
   for (const keyv of [pages, tokens]) await keyv.set("k", "v");
   expect((await errorOf(pages.clear())).message).toContain("its own `new KeyvBoat");
   expect([await t.boat.count(), warnings.length]).toEqual([2, 1]);

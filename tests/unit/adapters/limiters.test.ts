@@ -202,7 +202,7 @@ describe("the store for express-rate-limit", () => {
 describe.each([
   [2, flexible2, () => loadWithPackage("rate-limiter-flexible", "rate-limiter-flexible-2")],
   [11, flexible, async () => ({ RateLimiterBoat })],
-])("rate-limiter-flexible %d", async (_, library, load) => {
+])("rate-limiter-flexible %d", async (version, library, load) => {
   const { RateLimiterBoat: Limiter } = await load();
   const limiterOf = (options = {}) =>
     new Limiter({ storeClient: t.boat, points: 3, duration: 60, ...options });
@@ -301,6 +301,55 @@ describe.each([
     expect((await errorOf(limiterOf().consume("a", points))).message).toBe(
       `RateLimiterBoat: the points must be an integer, not ${points}`,
     );
+  });
+
+  test.each([
+    { points: 4 },
+    { duration: 1 },
+    { blockDuration: 1 },
+    { execEvenly: true },
+    { points: 4, keyPrefix: undefined },
+    ...(version > 2 ? [{ blockOnConsumed: 9 }, { inMemoryBlockOnConsumed: 9 }] : []),
+  ])("a second limiter with %j needs a `keyPrefix`, a namespace or another client", (options) => {
+    limiterOf({ keyPrefix: "api", points: 100 });
+    for (const same of [{}, { blockDuration: 0, timeoutMs: 100 }]) limiterOf(same);
+    expect(() => limiterOf(options)).toThrow("give each limiter a `keyPrefix`");
+    for (const keyPrefix of ["login", "rlflx", ""]) limiterOf({ ...options, keyPrefix });
+    for (const storeClient of [t.other, t.boat.namespace("a/")])
+      limiterOf({ ...options, storeClient });
+    expect(() => limiterOf({ storeClient: t.boat.namespace("a/") })).toThrow("`keyPrefix`");
+    limiterOf();
+  });
+
+  test("a limiter without a `keyPrefix` does not join one that names the default", () => {
+    limiterOf({ keyPrefix: "rlflx" });
+    expect(() => limiterOf({ points: 4 })).toThrow("`keyPrefix`");
+  });
+
+  test("with `rejectIfRedisNotReady`, only the first call of an outage waits", async () => {
+    const [limiter, waiting] = [true, false].map((rejectIfRedisNotReady) =>
+      limiterOf({ rejectIfRedisNotReady, timeoutMs: 1000 }),
+    );
+    t.cluster.kill(1);
+    for (const one of [limiter, waiting, waiting])
+      expect(await durationOf(one.consume("a"))).toBeGreaterThan(900);
+    for (const method of ["consume", "get", "delete", "block"]) {
+      expect(await durationOf(errorOf(limiter[method]("a", 1)))).toBeLessThan(10);
+      await t.cluster.advance("3s");
+    }
+    await errorOf(limiter.get("a"));
+    t.cluster.restart(1);
+    await t.cluster.advance("3s");
+    expect(await limiter.get("b")).toBeNull();
+  });
+
+  test("with `rejectIfRedisNotReady`, an outage that has ended unobserved fails no call", async () => {
+    const limiter = limiterOf({ rejectIfRedisNotReady: true });
+    t.cluster.kill(1);
+    await errorOf(limiter.get("a"));
+    await t.cluster.advance("10s");
+    t.cluster.restart(1);
+    expect(await limiter.get("a")).toBeNull();
   });
 
   test("in an outage, a call fails with an error, or goes to `insuranceLimiter`", async () => {
@@ -421,20 +470,82 @@ describe("@nestjs/throttler", () => {
     ]);
   });
 
-  test("a key whose block does not fit waits for the end of its window", async () => {
-    const secret = await t.boat.createKey("app", { write: "throttler:", quotaBytes: 3000 });
-    await t.boat.put("rate-limit/throttler:filler", "x".repeat(500));
-    const hit = await guardOf(await t.cluster.connect({ secret }), {
-      limit: 1,
-      blockDuration: 1e6,
-    });
-    expect([await hit(), await hit()]).toEqual(["ok 0 60", 60]);
-  });
-
   test("versions below 6 are rejected", async () => {
     const error = await errorOf(new BoatThrottlerStorage(t.boat).increment("a", 60));
     expect(error.message).toContain("requires @nestjs/throttler 6");
   });
+});
+
+describe.each([
+  [
+    "rate-limiter-flexible",
+    (storeClient) => {
+      const options = { storeClient, points: 2, duration: 10, blockDuration: 900 };
+      const limiter = new RateLimiterBoat(options);
+      const secondsLeft = (result) =>
+        result instanceof Error ? result.code : Math.ceil(result.msBeforeNext / 1000);
+      return (name = "ann") => limiter.consume(name).then(() => "ok", secondsLeft);
+    },
+  ],
+  [
+    "@nestjs/throttler",
+    (boat) => {
+      const storage = new BoatThrottlerStorage(boat);
+      return async (name = "ann") =>
+        (await storage.increment(name, 10_000, 2, 900_000, "default")).timeToBlockExpire || "ok";
+    },
+  ],
+])("a block of %s in a named key's full quota", (_, limiterOf) => {
+  /** Returns a limiter on each of two instances. */
+  async function startTwo() {
+    const secret = await t.boat.createKey("app", { write: "app/", quotaBytes: 100_000 });
+    const boats = [await t.cluster.connect({ secret }), await t.cluster.connect({ secret })];
+    return boats.map((boat) => limiterOf(boat.namespace("app/")));
+  }
+  const fill = () => t.boat.put("app/filler", "x".repeat(100_000));
+
+  test("lasts its whole time on every instance, and no longer if space is freed", async () => {
+    const [first, second] = await startTwo();
+    await fill();
+    expect([await first(), await second(), await first()]).toEqual(["ok", "ok", 900]);
+    await t.cluster.skip("100s");
+    expect(await second()).toBe(800);
+    await t.boat.delete("app/filler");
+    expect(await first()).toBe(800);
+    await t.cluster.skip("801s");
+    expect([await second(), await first()]).toEqual(["ok", "ok"]);
+  });
+
+  test("outlasts a flood while its client keeps trying, and causes one warning", async () => {
+    const [hit] = await startTwo();
+    await fill();
+    for (const name of ["ann", "bob"]) await Promise.all(times(3, () => hit(name)));
+    for (let round = 0; round < 4; round++) {
+      await Promise.all(times(50, (at) => hit(`${round}.${at}`)));
+      expect(await hit()).toBeGreaterThan(890);
+    }
+    expect(warnings).toMatchObject([{ code: "store-full" }]);
+  });
+
+  test("keeps refusing if it began before the quota was full", async () => {
+    const [hit] = await startTwo();
+    await Promise.all(times(3, () => hit()));
+    await fill();
+    for (let at = 0; at < 10; at++) expect(await hit()).toBeGreaterThan(890);
+  });
+});
+
+test("in a named key's full quota, `block(key, 0)` holds, and an uncounted hit is an error", async () => {
+  const secret = await t.boat.createKey("app", { write: "rlflx:", quotaBytes: 100_000 });
+  const storeClient = await t.cluster.connect({ secret });
+  const limiter = new RateLimiterBoat({ storeClient, points: 9, duration: 0 });
+  await limiter.consume("counted", 9);
+  await t.boat.put("rlflx:filler", "x".repeat(100_000));
+  await limiter.block("blocked", 0);
+  await t.cluster.skip("50w");
+  expect((await errorOf(limiter.consume("blocked"))).consumedPoints).toBe(11);
+  for (const name of ["counted", "new"])
+    expect((await errorOf(limiter.consume(name))).code).toBe("store-full");
 });
 
 test("a flood evicts only windows, and stops neither limiters nor other writes", async () => {
@@ -513,10 +624,6 @@ describe.each([
       true,
       expect.stringContaining(text),
     ]);
-  });
-
-  test("accepts the options that the library's own store ignores", () => {
-    create(t.boat, { sendCommand: 1, rejectIfRedisNotReady: true, signupPoints: 3 });
   });
 
   test("rejects a client that was not awaited", () => {

@@ -315,7 +315,7 @@ test("events pass to and from a server with Socket.IO's own cluster adapter, as 
 test("the Redis adapter's arguments and invalid options are rejected", () => {
   expect(() => createAdapter({}, {})).toThrow("pass one client from `connect`");
   expect(() => createAdapter(t.boat, t.other)).toThrow("pass one client from `connect`");
-  const wrong = { prefix: "a", key: 1, requestsTimeout: 0, parser: {}, onMissed: 1, onError: null };
+  const wrong = { key: 1, requestsTimeout: 0, parser: {}, onMissed: 1, onError: null };
   for (const [name, value] of Object.entries(wrong))
     expect(() => createAdapter(t.boat, { [name]: value })).toThrow(name);
 });

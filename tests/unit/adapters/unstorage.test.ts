@@ -101,6 +101,10 @@ test("unstorage: the driver's `ttl` applies unless an item has its own", async (
   expect(await driver.getKeys()).toEqual(["own:0", "own:60"]);
 });
 
+test("unstorage: a client that is undefined does not make the driver connect by itself", () => {
+  expect(() => boatDriver({ boat: undefined })).toThrow("`boat` is undefined");
+});
+
 test("unstorage: `base` and an invalid `ttl` are refused", () => {
   expect(() => boatDriver({ base: "sessions" })).toThrow("its own `prefix`");
   for (const ttl of [-1, "1h", Number.NaN, {}]) expect(() => boatDriver({ ttl })).toThrow("`ttl`");
