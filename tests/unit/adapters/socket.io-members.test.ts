@@ -176,13 +176,22 @@ describe.each([
     const errors = [];
     const sender = await create((error) => errors.push(error));
     for (const at of [1, 2, 3]) sender.emit("say", at);
-    await end();
+    await end(errors);
     await t.cluster.advance("1s");
     return [b.events.length, errors.length];
   }
 
   test("are sent by `dispose`", async () => {
     expect(await emitAndEnd(() => t.boat.dispose())).toEqual([3, 0]);
+  });
+
+  test("have been reported when `dispose` resolves, if it gives them up", async () => {
+    const end = async (errors) => {
+      t.cluster.partition([t.boat], [1]);
+      await t.boat.dispose({ timeoutMs: 1000 });
+      expect(errors).toHaveLength(3);
+    };
+    expect(await emitAndEnd(end)).toEqual([0, 3]);
   });
 
   test("are reported if `close` gives them up", async () => {
