@@ -15,9 +15,11 @@ import { reportedStoreBytes } from "../queues/payloads.ts";
 import type { Store } from "../store.ts";
 import { capacityFact } from "./capacity.ts";
 
+type CapacityAt = (level: FeatureLevel) => Capacity;
+
 export type CapacityFallback = {
   /** In ascending order. */
-  readonly capacities: readonly ((level: FeatureLevel) => Capacity)[];
+  readonly capacities: readonly CapacityAt[];
   /** Called when the store turns out to need a larger capacity. */
   readonly onOutgrown: (usedBytes: number) => void;
 };
@@ -48,17 +50,34 @@ export function fallbackCapacityFact(
 ): ReturnType<typeof capacityFact> {
   const largest = must(fallback.capacities.at(-1), "the node has a fallback");
   let wasOutgrown = false;
+  /** True from a restore until the store has left the quota that the restore was given. */
+  let hasRestoreQuota = false;
+
+  /** Returns the fallback that the store needs, or null if the usual capacity is enough. */
+  function chooseFallback(store: Store, usual: Capacity): CapacityAt | null {
+    if (store.identity.restoreMark !== null) {
+      hasRestoreQuota = true;
+      return largest;
+    }
+    // Otherwise, each restore of a nearly full store would raise its quota.
+    const fits = (capacity: Capacity): boolean =>
+      hasRestoreQuota ? keptBytes(store) <= capacity.memoryBytes : !hasOutgrown(store, capacity);
+    const chosen = fits(usual)
+      ? null
+      : (fallback.capacities.find((capacity) => fits(capacity(store.level))) ?? largest);
+    const { memoryBytes } = chosen?.(store.level) ?? usual;
+    hasRestoreQuota &&= store.quota !== null && store.quota.memoryBytes > memoryBytes;
+    if (chosen !== null && !wasOutgrown) fallback.onOutgrown(keptBytes(store));
+    wasOutgrown = chosen !== null;
+    return chosen;
+  }
+
   const fact = capacityFact(host, (level) => {
-    const usual = usualCapacity(level);
     const store = host.machine()?.store;
-    if (usual === null || store === undefined) return usual;
-    if (store.identity.restoreMark !== null) return largest(level);
-    const isOutgrown = hasOutgrown(store, usual);
-    if (isOutgrown && !wasOutgrown) fallback.onOutgrown(keptBytes(store));
-    wasOutgrown = isOutgrown;
-    if (!isOutgrown) return usual;
-    const fitting = fallback.capacities.find((capacity) => !hasOutgrown(store, capacity(level)));
-    return (fitting ?? largest)(level);
+    // A status also asks for the capacity at level 1, which must not affect the choice.
+    const usual = store === undefined ? null : usualCapacity(store.level);
+    const chosen = store === undefined || usual === null ? null : chooseFallback(store, usual);
+    return (chosen ?? usualCapacity)(level);
   });
   return {
     ...fact,

@@ -11,18 +11,22 @@ const parts = 20;
 
 function nodeWithQuota(quotaBytes, key = "k") {
   const bench = new SessionStore();
-  bench.machine.store.quota = capacity(quotaBytes);
+  const { store } = bench.machine;
+  store.quota = capacity(quotaBytes);
   const onOutgrown = mock();
-  const fact = fallbackCapacityFact({ machine: () => bench.machine }, () => capacity(usual), {
-    capacities: [() => capacity(larger), () => capacity(largest)],
+  const atLevel = (bytes) => (level) => capacity(level === 1 ? bytes / 2 : bytes);
+  const fact = fallbackCapacityFact({ machine: () => bench.machine }, atLevel(usual), {
+    capacities: [larger, largest].map(atLevel),
     onOutgrown,
   });
   /** Sets the total size of the store's values, and returns the capacity and the number of warnings. */
-  return (bytes) => {
+  const announceAt = (bytes) => {
     for (let part = 0; part < parts; part++)
       expect(bench.write(put(key + part, bytes / parts)).kind).not.toBe("store-full");
+    fact.describe(new Map());
     return [fact.announcement(false).capacity.memoryBytes, onOutgrown.mock.calls.length];
   };
+  return Object.assign(announceAt, { store });
 }
 
 test("a store keeps its larger quota while it needs it, with one warning each time it grows", () => {
@@ -47,6 +51,25 @@ test.each([
   ["no longer needs the second fallback gets the first", largest, 2_000_000, larger],
 ])("a store that %s", (_, quotaBytes, usedBytes, expected) => {
   expect(nodeWithQuota(quotaBytes)(usedBytes)).toEqual([expected, 1]);
+});
+
+test.each([
+  [950_000, usual],
+  [1_010_000, larger],
+  [3_900_000, larger],
+  [4_100_000, largest],
+])("a restored store of %d bytes gets the first quota that it fits", (usedBytes, expected) => {
+  const announceAt = nodeWithQuota(largest);
+  const { identity } = announceAt.store;
+  identity.restoreMark = {};
+  expect(announceAt(100)[0]).toBe(largest);
+  identity.restoreMark = null;
+  expect([announceAt(usedBytes)[0], announceAt(usedBytes)[0]]).toEqual([expected, expected]);
+
+  // From then on, it keeps that quota as any other store does.
+  announceAt.store.quota = capacity(expected);
+  announceAt(usedBytes);
+  expect(announceAt(900_000)[0]).toBe(Math.min(expected, larger));
 });
 
 test("a cache is no reason to keep the larger quota", () => {
