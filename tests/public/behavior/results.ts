@@ -12,16 +12,17 @@ test("the bytes of a result share their buffer with nothing else", async (t) => 
 
 test("the fields of a lock survive a spread, and a log shows its token", async (t) => {
   t.wrongResult("The fields were getters, so a copy had no fencing token.");
+  const boat = t.boat.namespace("app/");
   const checkCopy = async (held: Held) => {
     const { token, isHeld, signal } = { ...held };
     expect([token, signal]).toEqual([held.token, held.signal]);
-    expect((await t.boat.txn({ if: [isHeld], do: [] })).succeeded).toBe(true);
+    expect((await boat.txn({ if: [isHeld], do: [] })).succeeded).toBe(true);
     expect(inspect(held)).toContain(`token: ${token}`);
     expect(JSON.parse(JSON.stringify(held))).toMatchObject({ token });
   };
-  await using lock = await t.boat.lock("plain");
+  await using lock = await boat.lock("plain");
   await checkCopy(lock);
-  await t.boat.lock("callback", checkCopy);
-  await t.boat.semaphore("semaphore", 2, checkCopy);
-  await t.boat.elect("election", "me", checkCopy);
+  await boat.lock("callback", checkCopy);
+  await boat.semaphore("semaphore", 2, checkCopy);
+  await boat.elect("election", "me", checkCopy);
 });
