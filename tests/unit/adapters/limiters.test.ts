@@ -321,6 +321,14 @@ describe.each([
     limiterOf();
   });
 
+  if (version > 2)
+    test("limiters that block in memory for different times need a `keyPrefix`", () => {
+      const create = (inMemoryBlockDuration) =>
+        limiterOf({ inMemoryBlockOnConsumed: 9, inMemoryBlockDuration });
+      create(1);
+      expect(() => create(2)).toThrow("`keyPrefix`");
+    });
+
   test("a limiter without a `keyPrefix` does not join one that names the default", () => {
     limiterOf({ keyPrefix: "rlflx" });
     expect(() => limiterOf({ points: 4 })).toThrow("`keyPrefix`");
@@ -341,6 +349,21 @@ describe.each([
     t.cluster.restart(1);
     await t.cluster.advance("3s");
     expect(await limiter.get("b")).toBeNull();
+  });
+
+  test("with `rejectIfRedisNotReady`, other errors do not affect the next call", async () => {
+    const limiter = limiterOf({ rejectIfRedisNotReady: true });
+    await t.boat.put("rate-limit/rlflx:a~boat-count", "text");
+    expect((await errorOf(limiter.consume("a"))).code).toBe("not-an-integer");
+    expect((await limiter.consume("b")).consumedPoints).toBe(1);
+  });
+
+  test("in an outage, a block fails, and is not stored like a window", async () => {
+    t.cluster.kill(1);
+    expect([(await errorOf(limiterOf().block("a", 60))).name, warnings]).toEqual([
+      "TimeoutError",
+      [],
+    ]);
   });
 
   test("with `rejectIfRedisNotReady`, an outage that has ended unobserved fails no call", async () => {
@@ -429,6 +452,20 @@ describe("@nestjs/throttler", () => {
     expect((await hit()).timeToBlockExpire).toBe(ms > 0 ? 20 : 60);
     await t.cluster.skip("21s");
     expect(await hit(9)).toMatchObject({ totalHits: ms > 0 ? 1 : 3, isBlocked: false });
+  });
+
+  test("a hit that was refused before a block does not start it again afterward", async () => {
+    const hit = (boat) => new BoatThrottlerStorage(boat).increment("a", 60_000, 1, 1000, "x");
+    await hit(t.boat);
+    const txn = t.other.txn.bind(t.other);
+    t.other.txn = async (...args) => {
+      const result = await txn(...args);
+      delete t.other.txn;
+      await hit(t.boat);
+      await t.cluster.advance("2s");
+      return result;
+    };
+    expect([(await hit(t.other)).isBlocked, (await hit(t.boat)).isBlocked]).toEqual([true, false]);
   });
 
   test("a restored counter that is beyond its limit refuses hits", async () => {
@@ -540,10 +577,12 @@ test("in a named key's full quota, `block(key, 0)` holds, and an uncounted hit i
   const storeClient = await t.cluster.connect({ secret });
   const limiter = new RateLimiterBoat({ storeClient, points: 9, duration: 0 });
   await limiter.consume("counted", 9);
+  await limiter.set("earlier", 99, 0);
   await t.boat.put("rlflx:filler", "x".repeat(100_000));
   await limiter.block("blocked", 0);
   await t.cluster.skip("50w");
   expect((await errorOf(limiter.consume("blocked"))).consumedPoints).toBe(11);
+  expect((await errorOf(limiter.consume("earlier"))).consumedPoints).toBe(100);
   for (const name of ["counted", "new"])
     expect((await errorOf(limiter.consume(name))).code).toBe("store-full");
 });

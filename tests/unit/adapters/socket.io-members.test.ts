@@ -137,6 +137,13 @@ test("after the store was replaced, requests with an effect fail for a while, an
   expect([counts, await a.io.serverSideEmitWithAck("ask")]).toEqual([[0], [2]]);
 });
 
+test("a server that was idle after the store was replaced does not fail its first request", async () => {
+  const [a, b] = await startTwoInNewStore();
+  b.io.on("ask", (ack) => ack("b"));
+  await t.cluster.advance("5s");
+  expect(await a.io.serverSideEmitWithAck("ask")).toEqual(["b"]);
+});
+
 test("the servers' time to rejoin begins when the new store accepts writes", async () => {
   const [a] = await startTwo();
   // A store that is being restored rejects the servers. `a` happens to be the first to try again.
