@@ -18,11 +18,12 @@ import { decodeLimits } from "../../operations/queues/queue-limits.ts";
 import { totalBytes } from "../../operations/queues/queue-operations.ts";
 import { explainUsage } from "../../operations/queues/queue-usage.ts";
 import { checkCount, checkOptions } from "../arguments.ts";
-import { type CallOptions, callOptions } from "../calls.ts";
+import { type CallOptions, callOptions, limitsIn } from "../calls.ts";
 import { decodeKey, type Entry, encodeKey } from "../entry.ts";
+import { hasCode } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Query } from "../queue-requests.ts";
-import { atOneRevision } from "../reads.ts";
+import type { PagesOptions } from "../reads.ts";
 import type { Host } from "../recipes/host.ts";
 import { encodeGroup } from "./job-selector.ts";
 import {
@@ -33,7 +34,6 @@ import {
   type QueueKeys,
 } from "./jobs.ts";
 import { pauseStateOf, readPause } from "./pauses.ts";
-import { readQueueTime } from "./queue-time.ts";
 
 /** The job counts and pause state of one group. */
 export type GroupInfo = {
@@ -68,8 +68,26 @@ export async function listGroups(
   const limit = checkCount(wanted, { call, name: "limit" }, storeLimits.listKeysMax);
   const groups = await queryGroups(root, { prefix: encodeKey(keys.all), limit }, limits);
   if (wanted === undefined && groups.length === limit)
-    return await atOneRevision({}, () => scanGroups(root, keys, limits));
+    return await listAllGroups(root, keys, limits);
   return await Promise.all(groups.map((info) => withEndOfPause(root, keys, info, limits)));
+}
+
+/**
+ * Reads all groups at one revision. A busy store can compact that revision during a long scan, and
+ * would do so in each retry. The second scan therefore reads each page at the current revision.
+ */
+async function listAllGroups(
+  root: KeyCalls,
+  keys: QueueKeys,
+  options: CallOptions,
+): Promise<GroupInfo[]> {
+  const at = await presentRevision(root, keys.all, options);
+  try {
+    return await scanGroups(root, keys, { ...options, at });
+  } catch (error) {
+    if (!hasCode(error, "revision-unavailable")) throw error;
+    return await scanGroups(root, keys, { ...options, live: true });
+  }
 }
 
 type GroupTally = { -readonly [Field in keyof GroupInfo]: GroupInfo[Field] };
@@ -97,11 +115,10 @@ const groupKeyKinds = ["grouped", "groupedRunning", "failed", "pausedGroup", "id
 async function scanGroups(
   root: KeyCalls,
   keys: QueueKeys,
-  options: CallOptions,
+  read: PagesOptions,
 ): Promise<GroupInfo[]> {
-  const read = { ...options, at: await presentRevision(root, keys.all, options) };
-  const now = await readQueueTime(root, keys, options);
-  const limits = decodeLimits((await root.get(keys.limits, read))?.bytes);
+  const now = await root.readTime(limitsIn(read));
+  const limits = decodeLimits((await root.get(keys.limits, limitsIn(read)))?.bytes);
   const groups = new Map<string, GroupTally>();
   const count = (kind: QueueKeyKind, entry: Entry): void => {
     const key = encodeKey(entry.key);

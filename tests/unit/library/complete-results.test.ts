@@ -239,6 +239,26 @@ test("`list` returns a job only once if the job is requeued between two pages", 
   expect(fieldOf(await queue.list({ state: "waiting" }), "id")).toEqual(names);
 });
 
+/** Runs `disturb` before each range of keys that a call reads page by page. */
+function beforeEachScan(disturb: () => Promise<unknown>) {
+  const { pages } = Boat.prototype;
+  return spyOn(Boat.prototype, "pages").mockImplementation(async function* (...args) {
+    await disturb();
+    yield* pages.apply(this, args);
+  });
+}
+
+test("`groups` describes one revision, unless the store keeps compacting it", async () => {
+  const queue = t.boat.queue("q");
+  await queue.addMany(names.map((group) => ({ data: 0, group })));
+  {
+    using _ = beforeEachScan(() => queue.add(0, { group: nameOf(0) }));
+    expect((await queue.groups()).filter(({ waiting }) => waiting !== 1)).toEqual([]);
+  }
+  using _ = beforeEachScan(async () => t.other.compact((await t.other.put("key", "")).revision));
+  expect(fieldOf(await queue.groups(), "group")).toEqual(names);
+});
+
 test.each([{}, { bytesPerGroup: 1 << 20 }])(
   "with the limits %j, `groups` describes many groups as it describes a few",
   async (limits) => {
