@@ -115,7 +115,23 @@ test("a job of a removed schedule is reported if it holds up the new one", async
   expect(stalls.map(idInRemedy)).toEqual([ids[0], ids[0]]);
 });
 
+test("of two instances, only the one that records a skipped run reports it", async () => {
+  const { queue, stalls } = await start(hang);
+  await t.other.queue("q").work(hang, { onError: ({ message }) => stalls.push(message) });
+  await queue.repeat("s", null, { everyMs: 4 * minute, overlap: "skip" });
+  await advance(17);
+  expect(stalls).toHaveLength(1);
+});
+
 describe("nothing is reported", () => {
+  test("about a run that has been in its backoff for less than ten minutes", async () => {
+    const fail = () => Promise.reject(new Error("no"));
+    const { queue, stalls } = await start(fail, { backoffMs: () => 60 * minute });
+    await queue.repeat("s", null, { everyMs: minute });
+    await advance(10);
+    expect([(await queue.schedules())[0].skipped > 3, stalls]).toEqual([true, []]);
+  });
+
   test.each([
     [minute / 5, 9],
     [15 * minute, 59],
