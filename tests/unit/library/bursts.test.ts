@@ -545,7 +545,7 @@ describe("closing", () => {
   });
 
   test.each([
-    [undefined, 5000],
+    [undefined, 10_000],
     [{ timeoutMs: 2000 }, 2000],
   ])("`dispose(%j)` sends writes for %i ms, and then releases the locks", async (options, ms) => {
     using world = await start();
