@@ -111,6 +111,7 @@ export const maxIndex = (a: LogIndex, b: LogIndex): LogIndex => (a > b ? a : b);
 export const entryCount = (after: LogIndex, upTo: LogIndex): number => upTo - after;
 export const addMs = (time: Millis, ms: number): Millis => (time + ms) as Millis;
 export const minTime = (a: Millis, b: Millis): Millis => (a < b ? a : b);
+export const maxTime = (a: Millis, b: Millis): Millis => (a > b ? a : b);
 /**
  * A timestamp earlier than any other. As the time of the last occurrence of an event, it means
  * "never".

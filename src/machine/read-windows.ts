@@ -24,13 +24,16 @@ export type WindowRequester = {
   readonly time: Millis;
 };
 
+/** `isStale` is true if the read need not be linearizable. */
+export type WindowReader = { readonly client: string; readonly isStale: boolean };
+
 export type MachineWindows<Query = unknown, Reply = unknown> = {
   /** Called in each turn, before any entry is applied or any query is answered. */
   advance(turn: WindowTurn): void;
   /** Opens a window if the linearizable query asks for one. Returns the reply to send. */
   grant(query: Query, reply: Reply, requester: WindowRequester): Reply;
-  /** Returns the earliest time at which the client may get the reply to a linearizable query. */
-  queryHeldUntil(query: Query, client: string): Millis;
+  /** Returns the earliest time at which the client may get the reply to a query. */
+  queryHeldUntil(query: Query, reader: WindowReader): Millis;
   /** Like `queryHeldUntil`, for the command that was applied last. */
   commandHeldUntil(client: string): Millis;
 };

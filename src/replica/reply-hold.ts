@@ -4,6 +4,7 @@
  * hold delays no other request, and a stream of changes cannot extend it.
  */
 import { type Millis, minTime, noDeadline } from "../base/ids.ts";
+import type { WindowReader } from "../machine/read-windows.ts";
 import type { RaftState } from "../raft/state.ts";
 import type { Applier } from "./applier.ts";
 
@@ -38,8 +39,8 @@ export class ReplyHold {
   }
 
   /** Returns the time until which the reply to a query must be held, or null if it need not be. */
-  timeForQuery(query: unknown, client: string): Millis | null {
-    return this.#ifLater(this.#applier.machine.windows?.queryHeldUntil(query, client));
+  timeForQuery(query: unknown, reader: WindowReader): Millis | null {
+    return this.#ifLater(this.#applier.machine.windows?.queryHeldUntil(query, reader));
   }
 
   /** Like `timeForQuery`, for the command that has just been applied. */

@@ -3,6 +3,7 @@ import { afterEach, expect, mock, spyOn, test } from "bun:test";
 import { windowTiming } from "../../src/operations/cache-check.ts";
 import { ReplyHold } from "../../src/replica/reply-hold.ts";
 import { ReplacedEntries } from "../../src/store/caches/replaced-entries.ts";
+import { UnsettledKeys } from "../../src/store/caches/unsettled-keys.ts";
 import { WriteLog } from "../../src/store/caches/write-log.ts";
 import { CacheScenario, drawCachePlan } from "../support/simulator/caches/scenario.ts";
 
@@ -14,7 +15,14 @@ afterEach(() => {
 });
 
 function run(seed: number, plan: object = {}): CacheScenario {
-  const usual = { servers: 3, instances: 3, keyCount: 2, delayMsMax: 0.1, faults: [] };
+  const usual = {
+    servers: 3,
+    instances: 3,
+    keyCount: 2,
+    delayMsMax: 0.1,
+    faults: [],
+    hasRows: false,
+  };
   const scenario = new CacheScenario({ ...drawCachePlan(seed), ...usual, ...plan });
   scenario.run();
   return scenario;
@@ -24,13 +32,13 @@ test.each([
   [["transfer", "kill", "isolate", "pause-node"]],
   [["restore", "pause-client", "suspend-client", "cut-client", "loss", "timeouts"]],
 ])("no read is outdated with %j", (faults) => {
-  expect(run(1, { faults }).localHits).toBeGreaterThan(20);
+  expect(run(1, { faults, hasRows: true }).localHits).toBeGreaterThan(20);
 });
 
 test("a write that has timed out is not followed by an outdated hit once it is settled", () => {
   const plan = drawCachePlan(155000654);
   expect(plan.faults).toContain("timeouts");
-  new CacheScenario(plan).run();
+  new CacheScenario({ ...plan, hasRows: false }).run();
 });
 
 test.each([
@@ -43,5 +51,15 @@ test.each([
   breakIt();
   expect(() => {
     for (let seed = 1; seed <= 10; seed++) run(seed);
+  }).toThrow(expect.objectContaining({ invariant: "I35" }));
+});
+
+test.each([
+  ["watches", "revisionSettledAt"],
+  ["reads", "settledAt"],
+])("the check fails if %s reveal a row that changed together with an entry", (_, method) => {
+  spyOn(UnsettledKeys.prototype, method).mockReturnValue(0);
+  expect(() => {
+    for (let seed = 1; seed <= 10; seed++) run(seed, { hasRows: true });
   }).toThrow(expect.objectContaining({ invariant: "I35" }));
 });

@@ -16,6 +16,7 @@ import {
   noDeadline,
   noRevision,
   previousRevision,
+  type Revision,
 } from "../../base/ids.ts";
 import { type Caller, isRestricted } from "../../machine/access.ts";
 import { findTopUser, type MeasuredUse, nameOfClient } from "../../machine/shared-limits.ts";
@@ -36,6 +37,7 @@ import type { EncodedMessage } from "../../protocol/datagram.ts";
 import type { StatusValues } from "../../protocol/status.ts";
 import type { MachineService, ServiceHost } from "../../replica/machine-definition.ts";
 import type { StoreAccess } from "../access/store-access.ts";
+import type { ReadWindows } from "../caches/read-windows.ts";
 import type { KeyTable } from "../keys/key-table.ts";
 import type { Store } from "../store.ts";
 import { withTimeOfChange } from "../time/revision-times.ts";
@@ -47,8 +49,8 @@ import { WatcherScans } from "./watcher-scans.ts";
 /**
  * A batch of events for one watcher. `count` is the number of queued revisions that the batch
  * covers. `isFull` is true if the batch was cut off by the batch size limit or by a limit on the
- * work per replica turn. `isFull` is false if the batch ended because no revisions were left or the
- * send window was used up.
+ * work per replica turn. `isFull` is false if the batch ended because no revisions were left, the
+ * next one is held, or the send window was used up.
  */
 type Batch = { events: KeyVersion[]; bytes: number; count: number; isFull: boolean };
 
@@ -59,6 +61,7 @@ type Host = ServiceHost<{
   readonly pacing: { serviceBytes?: number };
   readonly store: Store;
   readonly access: StoreAccess;
+  readonly windows: Pick<ReadWindows, "revisionHeldUntil">;
 }>;
 
 export class WatcherGroup implements MachineService {
@@ -73,6 +76,9 @@ export class WatcherGroup implements MachineService {
    * long for a response, so the node serves the longest-waiting watcher first.
    */
   readonly #due = new Set<Watcher>();
+  /** The watchers whose next revision is held (caches/read-windows.ts), and the first release. */
+  readonly #held = new Set<Watcher>();
+  #releaseAt: Millis = noDeadline;
   readonly #inflight: InflightTotal;
   #checkedAt: Millis = millis(0);
   #checkAt: Millis = millis(0);
@@ -164,6 +170,7 @@ export class WatcherGroup implements MachineService {
     this.#host.machine().pacing.serviceBytes = scans.keptBytes + filterBytes;
     if (!scans.share.begin(now, this.#table)) return;
     if (now >= this.#checkAt) this.#checkAll(now, scans);
+    if (now >= this.#releaseAt) this.#releaseHeld();
     const hasScanLeft = scans.advance();
     // If the loop adds a watcher back to the set, it visits that watcher again after all the
     // others.
@@ -177,7 +184,23 @@ export class WatcherGroup implements MachineService {
 
   nextDeadline(): Millis {
     if (this.#scans === null) return noDeadline;
-    return this.#scans.share.nextDeadline(this.#host.now()) ?? this.#checkAt;
+    const resumeAt = this.#scans.share.nextDeadline(this.#host.now());
+    return resumeAt ?? minTime(this.#checkAt, this.#releaseAt);
+  }
+
+  /** Returns true if the revision must not be sent yet. The watcher is served again once it may. */
+  #holdBack(now: Millis, watcher: Watcher, revision: Revision): boolean {
+    const until = this.#host.machine().windows.revisionHeldUntil(revision);
+    if (until <= now) return false;
+    this.#held.add(watcher);
+    this.#releaseAt = minTime(this.#releaseAt, until);
+    return true;
+  }
+
+  #releaseHeld(): void {
+    for (const watcher of this.#held) this.#due.add(watcher);
+    this.#held.clear();
+    this.#releaseAt = noDeadline;
   }
 
   get #table(): KeyTable {
@@ -285,7 +308,7 @@ export class WatcherGroup implements MachineService {
       return false;
     }
     const { clients } = this.#host;
-    const batch = this.#readBatch(scans, watcher);
+    const batch = this.#readBatch(now, scans, watcher);
     // A large revision is sent in parts. The client's response to each part triggers the next one.
     if (
       batch === "large" &&
@@ -351,11 +374,11 @@ export class WatcherGroup implements MachineService {
    * Reads the next batch for a watcher. Returns "large" if the first unsent revision is too large
    * to fit in a batch.
    */
-  #readBatch(scans: WatcherScans, watcher: Watcher): Batch | "large" {
+  #readBatch(now: Millis, scans: WatcherScans, watcher: Watcher): Batch | "large" {
     const batch = emptyBatch();
     for (; batch.bytes < watcher.sendWindowBytes(); batch.count++) {
       const revision = watcher.unsent(batch.count);
-      if (revision === undefined) break;
+      if (revision === undefined || this.#holdBack(now, watcher, revision)) break;
       if (batch.count === 0 && watcher.part?.revision === revision) return "large";
       if (scans.share.isUsedUp) return { ...batch, isFull: true };
       const { changes, bytes, next } = scans.changesFor(
@@ -387,6 +410,7 @@ export class WatcherGroup implements MachineService {
     this.#watchers.delete(watcherKey(watcher.address, watcher.id));
     watcher.forgetInflight();
     this.#due.delete(watcher);
+    this.#held.delete(watcher);
     this.#scans?.remove(watcher);
     if (this.#watchers.size > 0) return;
     this.#scans?.release([]);

@@ -4,6 +4,7 @@ import * as fc from "fast-check";
 import { getOperation, listAllKeys, putOperation } from "../../../src/operations/command.ts";
 import { encodeCommand } from "../../../src/operations/encoding.ts";
 import { ReplacedEntries, replacedLimits } from "../../../src/store/caches/replaced-entries.ts";
+import { unsettledKeysMax } from "../../../src/store/caches/unsettled-keys.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
 
 const entry = (name: string, cache = "c") => `~boat-cache/${cache}/:${name}`;
@@ -11,7 +12,7 @@ const remove = (key: string) => ({ kind: "delete", key });
 const put = (key: string) => putOperation(key, Uint8Array.of(1));
 
 /** A leader at time 100 that has the entries "k" and "other". */
-function startLeader() {
+function startLeader({ isLoading = false } = {}) {
   const machine = storeDefinition().create();
   const { windows } = machine;
   let [index, sequence, now] = [0, 0, 0];
@@ -35,7 +36,14 @@ function startLeader() {
       });
       return heldMs(windows.commandHeldUntil(client));
     },
-    read: (operation, client = "writer") => heldMs(windows.queryHeldUntil(operation, client)),
+    read: (operation, client = "writer", isStale = false) =>
+      heldMs(windows.queryHeldUntil(operation, { client, isStale })),
+    /** Returns how long a watch must hold a revision, by default the latest one. */
+    watch: (revision = machine.store.keys.revision) => heldMs(windows.revisionHeldUntil(revision)),
+    keys: machine.store.keys,
+    finishSlices() {
+      while (machine.pacing.hasWork) machine.pacing.advance();
+    },
     leaseOf: (key) => machine.query(getOperation(key), 0).lease,
     check(client = "reader", since = index) {
       const query = { kind: "cache-check", key: entry("k"), known: 0, since };
@@ -45,6 +53,7 @@ function startLeader() {
   };
   server.write(put(entry("k")));
   server.write(put(entry("other")));
+  if (isLoading) return server;
   server.advance(0);
   server.advance(100);
   return server;
@@ -125,7 +134,155 @@ test("a server that has just loaded its store assumes a window", () => {
   const { windows } = machine;
   machine.setLevel(10);
   windows.advance({ now: 5, applied: 9, leaderTerm: null });
-  expect(windows.queryHeldUntil(getOperation(entry("k")), "reader")).toBe(16);
+  expect(windows.queryHeldUntil(getOperation(entry("k")), { client: "reader" })).toBe(16);
+});
+
+const txn = (...success) => ({
+  kind: "txn",
+  compare: { kind: "and", operands: [] },
+  success,
+  failure: [],
+});
+const putIfExists = (key: string, other: string) => ({
+  ...txn(put(key)),
+  compare: { kind: "exists", keys: other },
+});
+const range = (prefix: string) => ({ prefix, from: "", to: "" });
+
+/** A leader at time 104 with a window until 111, which has just changed "row" and the entry "k". */
+function afterTransaction(key = "row") {
+  const server = startLeader();
+  server.check();
+  server.advance(104);
+  server.write(txn(put(key), remove(entry("k"))));
+  return server;
+}
+
+test.each([
+  ["get", (key) => getOperation(key)],
+  ["get at a revision", (key) => getOperation(key, 4)],
+  ["list", (key) => ({ ...listAllKeys, prefix: key })],
+  ["count", (key) => ({ kind: "count", ...range(key), after: "", revision: 0 })],
+  ["history", (key) => ({ kind: "history", key, before: 0, limit: 1 })],
+  ["sizes", (key) => ({ kind: "sizes", ...range(key) })],
+])("the read `%s` waits only if it names a key that changed together with an entry", (_, read) => {
+  const server = afterTransaction();
+  expect([server.read(read("row")), server.read(read("row"), "reader", true)]).toEqual([7, 7]);
+  expect(server.read(read("unrelated"))).toBe(0);
+  server.advance(111);
+  expect(server.read(read("row"))).toBe(0);
+});
+
+const one = Uint8Array.of(1);
+
+test.each([
+  ["conditional put", (key) => putOperation(key, one, { condition: { kind: "absent" } })],
+  ["update", (key) => ({ ...put(key), kind: "update" })],
+  ["cas", (key) => ({ kind: "cas", key, expected: one, value: one })],
+  ["incr", (key) => ({ kind: "incr", key, by: 1 })],
+  ["delete", remove],
+  ["delete-range", (key) => ({ kind: "delete-range", ...range(key) })],
+  ["comparison", (key) => putIfExists("next", key)],
+  ["step", (key) => txn(getOperation(key))],
+  ["failure step", (key) => ({ ...putIfExists("next", "none"), failure: [getOperation(key)] })],
+])(
+  "the write `%s` waits only if it reads a key that changed together with an entry",
+  (_, write) => {
+    const server = afterTransaction();
+    expect([server.write(write("unrelated")), server.write(write("row"))]).toEqual([0, 7]);
+  },
+);
+
+test("a watch waits for the transaction, and for a write that depends on it, but for no other", () => {
+  const server = afterTransaction();
+  const { revision } = server.keys;
+  expect([server.watch(), server.watch(revision - 1)]).toEqual([7, 0]);
+  const heldMsOf = (operation) => [server.write(operation), server.watch()];
+  expect(heldMsOf(put("row"))).toEqual([0, 0]);
+  expect(heldMsOf(txn(put("a"), put(entry("k", "d"))))).toEqual([0, 0]);
+  expect(heldMsOf(put(entry("other")))).toEqual([7, 0]);
+  server.check();
+  server.advance(105);
+  expect(heldMsOf(putIfExists("next", "row"))).toEqual([6, 6]);
+  expect([server.read(getOperation("next")), server.read(getOperation("a"))]).toEqual([6, 0]);
+  server.advance(111);
+  expect([server.watch(revision), server.watch()]).toEqual([0, 0]);
+});
+
+test("a transaction is held even if an earlier write has already deleted its entry", () => {
+  const server = startLeader();
+  server.check();
+  server.write(remove(entry("k")));
+  server.write(txn(put("row"), remove(entry("k"))));
+  expect([server.watch(), server.read(getOperation("row"))]).toEqual([11, 11]);
+});
+
+test("a transaction that has changed nothing holds no earlier revision", () => {
+  const server = startLeader();
+  server.check();
+  server.write(remove(entry("k")));
+  server.write(put("row"));
+  server.write(txn(remove(entry("k"))));
+  expect([server.watch(), server.read(getOperation("row"))]).toEqual([0, 0]);
+});
+
+test("a key that two transactions have changed waits for the later end of their windows", () => {
+  const server = afterTransaction();
+  server.check();
+  server.write(txn(put("row"), remove(entry("other"))));
+  server.write(txn(put("row"), remove(entry("k"))));
+  server.advance(112);
+  expect(server.read(getOperation("row"))).toBe(3);
+});
+
+test("without a window, a transaction holds nothing on the leader, but it does on a follower", () => {
+  const server = startLeader();
+  const heldMs = () => {
+    server.write(txn(put("row"), put(entry("k"))));
+    return [server.watch(), server.read(getOperation("row"))];
+  };
+  expect(heldMs()).toEqual([0, 0]);
+  server.advance(100, null);
+  expect(heldMs()).toEqual([11, 11]);
+});
+
+test("the replies about a queue's jobs wait if the transaction has changed that queue", () => {
+  const server = afterTransaction("queue/a/:id/1");
+  const query = (prefix) => server.read({ kind: "queue-query", topic: "groups", prefix });
+  expect([query("queue/a/:"), query("queue/b/:")]).toEqual([7, 0]);
+});
+
+test("lists of leases, and a fetched reply, can reveal any key", () => {
+  const server = afterTransaction();
+  expect([server.read({ kind: "leases" }), server.read({ kind: "lease-keys" })]).toEqual([7, 7]);
+  expect(server.write({ kind: "lease-grant", ttlMs: 60_000, lease: 0 })).toBe(0);
+  server.advance(104, null);
+  expect(server.write({ kind: "noop" })).toBe(7);
+});
+
+test("all keys wait if the transaction's keys are too many, or no longer in the history", () => {
+  const large = startLeader();
+  large.write(txn(...Array.from({ length: unsettledKeysMax }, (_, at) => put(`many/${at}`))));
+  large.finishSlices();
+  large.check();
+  large.write(txn({ kind: "delete-range", ...range("many/") }, remove(entry("k"))));
+  large.finishSlices();
+  const compacted = startLeader();
+  compacted.check();
+  compacted.write(txn(put("row"), remove(entry("k"))));
+  compacted.keys.compact(compacted.keys.revision);
+  for (const server of [large, compacted]) {
+    expect([server.watch(), server.read(getOperation("unrelated"))]).toEqual([11, 11]);
+    expect([server.write(put("later")), server.watch()]).toEqual([0, 0]);
+  }
+});
+
+test("a server that has just loaded a store with keys assumes that any of them is unsettled", () => {
+  const server = startLeader({ isLoading: true });
+  server.advance(5);
+  expect([server.watch(), server.read(getOperation("row"))]).toEqual([11, 11]);
+  server.advance(16);
+  expect([server.watch(), server.read(getOperation("row"))]).toEqual([0, 0]);
 });
 
 test("a check lists all replaced entries or none, and the lists stay within their limits", async () => {

@@ -18,7 +18,7 @@ import { pick } from "../../../../src/simulator/distributions.ts";
 import { dropOneWay } from "../../../../src/simulator/network.ts";
 import { storeOf } from "../../../../src/simulator/server.ts";
 import { Violation } from "../checkers/invariants.ts";
-import { CacheHistory } from "./history.ts";
+import { CacheHistory, type Span } from "./history.ts";
 import { Instance } from "./instance.ts";
 
 const faultKinds = [
@@ -32,6 +32,7 @@ const clockRates = [0.955, 0.955, 1, 1.045, 1.045];
 const cacheNames = ["a", "b"];
 const writesPerInstance = 12;
 const waitMs = 60_000;
+const rowPrefix = "row/";
 
 export function drawCachePlan(seed: number) {
   const random = seededRandom(seed + 2 ** 43);
@@ -45,6 +46,8 @@ export function drawCachePlan(seed: number) {
     /** The small quota has space for about three entries. */
     quotaBytes: pick(random, [1000, 1e6, 1e6]),
     faults: faultKinds.filter(() => random.below(4) < faultChance) as readonly Fault[],
+    /** Whether transactions change an entry together with a row, which other calls observe. */
+    hasRows: random.below(2) === 0,
   };
 }
 
@@ -66,6 +69,8 @@ export class CacheScenario {
   readonly #instances: Instance[] = [];
   /** The writes that each instance has begun, and its `clear` calls that have not ended. */
   readonly #ownWrites = new Map<Instance, { count: number; clears: number }>();
+  /** The transactions that have begun, by the value that they write to their row. */
+  readonly #rowWrites = new Map<string, { span: Span; key: Key; value: string | null }>();
   readonly #errors: unknown[] = [];
   #writerCount = 0;
   #isNodeDisturbed = false;
@@ -179,7 +184,10 @@ export class CacheScenario {
       for (let count = 0; count < writesPerInstance; count++) {
         await instance.sleep(this.#upTo(20));
         const key = pick(random, this.#keys);
-        const written = this.#tolerate(this.#write(instance, key));
+        const hasRow = this.#plan.hasRows && random.below(3) === 0;
+        const written = this.#tolerate(
+          hasRow ? this.#writeWithRow(instance, key) : this.#write(instance, key),
+        );
         if (random.below(3) === 0) await this.#tolerate(this.#read(instance, key));
         await written;
         this.#readEverywhere(key);
@@ -187,6 +195,45 @@ export class CacheScenario {
       this.#writerCount -= 1;
     });
     if (random.below(3) === 0) spawn(() => this.#watch(instance));
+    if (this.#plan.hasRows) spawn(() => this.#observeRows(instance));
+  }
+
+  async #observeRows(instance: Instance): Promise<void> {
+    const { boat } = instance;
+    const how = pick(this.#random, ["watch", "watch at the leader", "read", "stale read"] as const);
+    if (how.startsWith("watch")) {
+      for await (const change of boat.watch({ prefix: rowPrefix, atLeader: how !== "watch" }))
+        if (change.type === "put") this.#onRowSeen(change.text());
+      return;
+    }
+    const readRows = async (): Promise<void> => {
+      const rows = await boat.list({ prefix: rowPrefix }, { linearizable: how === "read" });
+      for (const row of rows) this.#onRowSeen(row.text());
+    };
+    while (!this.#isDone) {
+      await this.#tolerate(readRows());
+      await instance.sleep(this.#upTo(3));
+    }
+  }
+
+  /** Once any client has seen a row, the entry that changed with it counts as written. */
+  #onRowSeen(row: string): void {
+    const write = this.#rowWrites.get(row);
+    if (write === undefined) return;
+    this.#rowWrites.delete(row);
+    this.history.onWritten({ ...write.span, client: "seen" }, [write.key.stored], write.value);
+    this.#readEverywhere(write.key);
+  }
+
+  async #writeWithRow(instance: Instance, key: Key): Promise<void> {
+    const { boat } = instance;
+    this.#ownWrites.get(instance)!.count += 1;
+    const row = this.history.newValue();
+    const value = this.#random.below(2) === 0 ? row : null;
+    this.#rowWrites.set(row, { span: this.history.begin("row"), key, value });
+    const step = value === null ? { delete: key.stored } : { put: key.stored, value };
+    await boat.txn({ do: [{ put: rowPrefix + key.key, value: row }, step] });
+    this.#onRowSeen(row);
   }
 
   /** Calls can fail during faults. Any other exception is a bug. */

@@ -36,7 +36,7 @@ export const invariants = {
   I32: "a wiped server stops serving once a leader with a quorum reaches it, also after a restart; no other server is rejected",
   I33: "clients that reach two stores use the real one or are told; no healthy or recovered node is disabled",
   I34: "a client's calls on a key take effect in the order in which it made them, and the end of a piece of work follows its writes",
-  I35: "once a write to a cache entry has resolved or a read has seen it, no later read returns the older value or an earlier load",
+  I35: "once a write to a cache entry has resolved or a call has seen its transaction, no later read returns the older value or an earlier load",
   L1: "a healed quorum elects one leader in time",
   L2: "a healed quorum answers every request in time",
   L3: "a healed quorum converges to one log and one store",
