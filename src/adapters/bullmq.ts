@@ -1,6 +1,6 @@
 /** Moves the jobs and schedules of a BullMQ queue to rusty-boat. BullMQ itself is not imported. */
 import { toSafeMessage } from "../base/safe-message.ts";
-import { BoatError, type Overlap, type Queue } from "../index.ts";
+import { Boat, BoatError, type Overlap, type Queue } from "../index.ts";
 import { formatLimits, planLimits } from "./bullmq/limits.ts";
 import { Move } from "./bullmq/move.ts";
 import { Notes } from "./bullmq/notes.ts";
@@ -202,6 +202,7 @@ function checkMoveOptions(options: MoveOptions): void {
     if (value !== undefined && typeof value !== optionTypes[name])
       throw moveError(`\`${name}\` must be a ${optionTypes[name]}`);
   }
+  Boat.checkMissingValues(options, Object.keys(optionTypes), "moveQueue");
   if (![undefined, "allow", "skip", "wait"].includes(options.overlap))
     throw moveError('`overlap` must be "allow", "skip" or "wait"');
 }

@@ -14,7 +14,7 @@ import { type KeyStorage, keyStorageOf, storedTtlMs } from "./key-storage.ts";
 import { deleteAll, pagesOf } from "./keyv/batches.ts";
 import { Instances } from "./keyv/instances.ts";
 import { hasNoNamespace, keyv6Separator, withMark, withoutMark } from "./keyv/namespaces.ts";
-import { checkRedisOptions, type Refusals } from "./options.ts";
+import { checkPrefixInCache, checkRedisOptions, type Refusals } from "./options.ts";
 
 const refusals: Refusals = {
   namespace: { advice: "pass `namespace` to `new Keyv`", unless: [""] },
@@ -53,6 +53,7 @@ export class KeyvBoat {
     } = {},
   ) {
     checkRedisOptions("KeyvBoat", options, refusals);
+    checkPrefixInCache("KeyvBoat", options);
     const { cache, prefix = cache === undefined ? "keyv/" : "" } = options;
     Boat.checkWidePrefix(prefix, options, "KeyvBoat");
     this.#storage = keyStorageOf(boat, cache);

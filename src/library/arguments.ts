@@ -13,6 +13,7 @@ import { storeLimits } from "../operations/command.ts";
 import { isValidIncrement, isValidTtl } from "../operations/validation.ts";
 import { isSignal } from "./abort.ts";
 import { BoatError, shorten } from "./errors.ts";
+import { decisionOf } from "./missing-values.ts";
 
 /** @internal Identifies an argument, or one of its fields, in error messages. */
 export type Argument = { readonly call: string; readonly name: string };
@@ -44,6 +45,7 @@ const noReplacements: Replacements = {};
 /**
  * @internal Throws a BoatError unless the value is an object with only the listed fields. Without
  * this check, an unknown field, or a signal in place of the options, would be silently ignored.
+ * It also calls `checkMissingValues`.
  */
 export function checkFields(
   value: object,
@@ -54,11 +56,38 @@ export function checkFields(
 ): void {
   const given = fieldsOf(value);
   const unknown = given === null ? null : given.find((field) => !fields.includes(field));
-  if (unknown === undefined) return;
+  if (unknown === undefined) {
+    // The fields of a class's instance can be getters, which `given` lacks.
+    const isPlain = Object.getPrototypeOf(value) === Object.prototype;
+    return checkMissingValues(value, isPlain ? given! : fields, call);
+  }
   const rule = `${what} must be an object with only these fields: ${fields.join(", ")}`;
   if (unknown === null) throw argumentError(`${rule}; received ${describeValue(value)}`, call);
   const advice = Object.hasOwn(replacements, unknown) ? `use ${replacements[unknown]}` : rule;
   throw argumentError(`\`${shorten(unknown)}\` is unknown; ${advice}`, call);
+}
+
+const isMissing = (value: unknown): boolean => value === undefined || value === null;
+
+/**
+ * @internal Throws a BoatError if one of the fields is `undefined` or null, and omitting it would
+ * widen the call. `scope` selects the exceptions in missing-values.ts.
+ */
+export function checkMissingValues(
+  options: object,
+  fields: readonly string[],
+  call?: string,
+  scope?: string,
+): void {
+  const values = options as Readonly<Record<string, unknown>>;
+  for (const name of fields) {
+    if (!isMissing(values[name]) || !(name in values)) continue;
+    // `call` can continue with a position, as in "addMany: jobs[0]".
+    const decision = decisionOf(name, scope ?? call?.split(":")[0]);
+    if (typeof decision !== "object") continue;
+    if (decision.unless !== undefined && !isMissing(values[decision.unless])) continue;
+    throw argumentError(`\`${name}\` is ${values[name]}; ${decision.advice}`, call);
+  }
 }
 
 /**
@@ -114,15 +143,6 @@ export function checkOptions(
 ): void {
   checkFields(options, fields, call, "the options", replacements);
   checkLimits(options, call);
-}
-
-/**
- * @internal Throws if a condition is present but undefined. Treating such a condition as omitted
- * would make the write unconditional, as in `ifRevision: entry?.revision` for a missing key.
- */
-export function checkCondition(options: object, { call, name }: Argument, advice: string): void {
-  if (name in options && (options as Record<string, unknown>)[name] === undefined)
-    throw argumentError(`\`${name}\` is undefined; ${advice}, or omit the field`, call);
 }
 
 /** @internal Creates an error with a message such as "put: `ttlMs` must be …, not "5s"". */

@@ -7,7 +7,13 @@ import { Client, type ClientTarget, holderOf } from "../connection/client.ts";
 import { isWidePrefix } from "../connection/named-keys.ts";
 import type { QueueQuery, SweepStep, SweptReply } from "../operations/queues/queue-operations.ts";
 import { untilAborted } from "./abort.ts";
-import { checkFields, checkLimits, checkOptions, checkRevision } from "./arguments.ts";
+import {
+  checkFields,
+  checkLimits,
+  checkMissingValues,
+  checkOptions,
+  checkRevision,
+} from "./arguments.ts";
 import { Cache, type CacheHost } from "./cache/cache.ts";
 import { type CacheOptions, checkCacheMemory, EntryReads } from "./cache/entry-reads.ts";
 import { Loads } from "./cache/loads.ts";
@@ -188,6 +194,8 @@ export class Boat {
    * exports of index.ts.
    */
   static readonly checkFields = checkFields;
+  /** @internal */
+  static readonly checkMissingValues = checkMissingValues;
   /** @internal */
   static readonly checkWidePrefix = checkWidePrefix;
   /** @internal */

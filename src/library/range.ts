@@ -1,6 +1,12 @@
 /** Validates and encodes the key ranges that users pass to the library. */
 import type { KeyRange } from "../operations/command.ts";
-import { type Argument, argumentError, checkFields, checkValue } from "./arguments.ts";
+import {
+  type Argument,
+  argumentError,
+  checkFields,
+  checkMissingValues,
+  checkValue,
+} from "./arguments.ts";
 import { encodeBound } from "./entry.ts";
 
 /**
@@ -41,14 +47,7 @@ export function encodeRange(range: Range, call: string, path = ""): KeyRange {
  * `undefined`. A missing or undefined bound would select more keys than the caller intended.
  */
 export function encodeExplicitRange(range: Range, call: string, path = ""): KeyRange {
-  const unset = rangeFields.find((name) => name in Object(range) && range[name] === undefined);
-  if (unset !== undefined) {
-    const field = path === "" ? unset : `${path}.${unset}`;
-    throw argumentError(
-      `\`${field}\` is undefined; pass a string, so that the range is not wider than you intend`,
-      call,
-    );
-  }
+  checkMissingValues(Object(range), rangeFields, call, "explicit range");
   const hasBound = range?.prefix !== undefined || range?.to !== undefined || Boolean(range?.from);
   checkValue(
     range,

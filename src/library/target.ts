@@ -125,7 +125,7 @@ function checkOptions(options: ConnectOptions): void {
   const isText = (value: unknown): boolean => typeof value === "string";
   checkValue(
     options.nodes,
-    [options.nodes ?? ""].flat().every(isText),
+    options.nodes === undefined || [options.nodes].flat().every(isText),
     "`nodes` must be a string or an array of strings",
     "connect",
   );
@@ -145,10 +145,9 @@ const variable = (name: string): string | undefined => readVariable(readVariable
 
 function search(options: ConnectOptions, dataFolder: string): FoundCluster {
   const { nodes, secretFile } = options;
-  const given = nodes ?? undefined;
   return findCluster({
     lists: [
-      { source: "the nodes option", list: given },
+      { source: "the nodes option", list: nodes },
       ...["RUSTY_BOAT_URL", "RUSTY_BOAT_NODES"].map((source) => ({
         source,
         list: variable(source),
@@ -172,7 +171,7 @@ function search(options: ConnectOptions, dataFolder: string): FoundCluster {
  * names.
  */
 function clusterIdOf({ nodes }: ConnectOptions): number | undefined {
-  const text = (nodes ?? null) === null ? variable("RUSTY_BOAT_CLUSTER_ID") : undefined;
+  const text = nodes === undefined ? variable("RUSTY_BOAT_CLUSTER_ID") : undefined;
   if (text === undefined) return undefined;
   checkValue(
     text,

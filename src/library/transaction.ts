@@ -27,7 +27,6 @@ import {
 import {
   type Argument,
   argumentError,
-  checkCondition,
   checkCount,
   checkDelay,
   checkFields,
@@ -313,7 +312,6 @@ export function encodeTransaction(
   transaction: Transaction<AnyTxnStep>,
 ): Extract<Operation, { kind: "txn" }> {
   checkFields(transaction, ["if", "do", "else"], call, "the transaction");
-  checkCondition(transaction, { call, name: "if" }, "pass an array of conditions");
   const { if: conditions = [], do: steps, else: otherwise = [] } = transaction;
   // The "and" that joins the conditions counts as one of them.
   const size: TxnSize = { conditions: 1, steps: 0, bytes: 0 };

@@ -14,7 +14,6 @@ import {
 } from "../operations/command.ts";
 import {
   checkArgument,
-  checkCondition,
   checkFlag,
   checkIncrement,
   checkOptions,
@@ -139,14 +138,9 @@ function encodePut(key: string, value: Value, options: PutOptions): Operation {
   return keepLease ? { ...write, kind: "update", expiry: { kind: "keep" } } : write;
 }
 
-const revisionAdvice =
-  "write `entry?.revision ?? 0` to require that a missing key is still missing";
-
 function encodeCondition(options: PutOptions): PutCondition {
   const call = "put";
   const { ifAbsent, ifRevision } = options;
-  checkCondition(options, { call, name: "ifAbsent" }, "pass true or false");
-  checkCondition(options, { call, name: "ifRevision" }, revisionAdvice);
   if (checkFlag(ifAbsent, { call, name: "ifAbsent" }) === true) {
     checkArgument(
       ifRevision === undefined,
@@ -257,7 +251,6 @@ export async function deleteKeys(
 ): Promise<number> {
   const call = "delete";
   checkOptions(options, ["ifRevision", "inParts", ...callOptions], call);
-  checkCondition(options, { call, name: "ifRevision" }, revisionAdvice);
   const { ifRevision } = options;
   const inParts = checkFlag(options.inParts, { call, name: "inParts" }) === true;
   if (typeof keys === "string") {

@@ -222,6 +222,7 @@ export const nodeCommand = command({
     "rusty-boat node --id 1 --secret-file s --check --json": "print the effective configuration",
   },
   async run({ args, context }) {
+    checkPeersAreNotMissing(args, context);
     const config = parseNodeConfig(args);
     checkNodeConfig(config);
     if (args["accept-copied-data"] !== true) checkInsecureFlag(args, config);
@@ -378,6 +379,24 @@ function configResult(config: NodeConfig): CommandResult {
 }
 
 /** Parses `--join` and the flags that depend on it. Returns null if `--join` is not given. */
+/**
+ * An empty variable otherwise counts as unset, and each node would then start a store of its own. A
+ * manifest may still empty one of the two variables in order to use the other.
+ */
+function checkPeersAreNotMissing(
+  { peers, join }: NodeFlags,
+  { environment }: CommandContext,
+): void {
+  const empty = ["RUSTY_BOAT_PEERS", "RUSTY_BOAT_JOIN"].find((name) => environment[name] === "");
+  if (empty === undefined || peers !== undefined || join !== undefined) return;
+  throw usageError({
+    code: "invalid-value",
+    message: `${empty} is empty`,
+    reason: "without peers, the node would start a separate store",
+    suggestions: [`list the other nodes in ${empty}`, `for a single node: unset ${empty}`],
+  });
+}
+
 function parseJoinFlags(args: NodeFlags): JoinOptions | null {
   const { join, learner = false, peers } = args;
   const replaces = args.replaces ?? null;

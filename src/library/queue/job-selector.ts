@@ -4,7 +4,7 @@
  */
 import { describeValue } from "../../base/describe-value.ts";
 import { formatGroup } from "../../operations/queues/queue-keys.ts";
-import { argumentError, checkArgument, checkDelay, checkFields, fieldError } from "../arguments.ts";
+import { checkArgument, checkDelay, checkFields, fieldError } from "../arguments.ts";
 import { encodeKey } from "../entry.ts";
 import type { JobState } from "./job-types.ts";
 import { checkGroup } from "./jobs.ts";
@@ -64,10 +64,6 @@ const selectorFields: readonly (keyof JobSelector)[] = ["state", "group", "older
 /** @internal */
 export function checkSelector(selector: JobSelector, call: BulkCall): Selection {
   checkFields(selector, selectorFields, call, "the selector");
-  // Reject fields that are present but undefined, because ignoring them would select more jobs than
-  // intended.
-  const unset = selectorFields.find((name) => name in selector && selector[name] === undefined);
-  if (unset !== undefined) throw argumentError(`\`${unset}\` in the selector is undefined`, call);
   const { state, olderThanMs, all } = selector;
   if (all !== undefined && all !== true)
     throw fieldError({ call, name: "all" }, `true, not ${describeValue(all)}`);

@@ -6,7 +6,7 @@
 
 import { storeLimits } from "../../operations/limits.ts";
 import { formatGroup } from "../../operations/queues/queue-keys.ts";
-import { checkArgument, checkDelay, checkOptions } from "../arguments.ts";
+import { checkDelay, checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions, limitsIn } from "../calls.ts";
 import type { Entry } from "../entry.ts";
 import { racesLostError } from "../errors.ts";
@@ -46,13 +46,6 @@ export const readPause = async (
   options: CallOptions,
 ): Promise<PauseState> => pauseStateOf(await root.get(pauseKeyOf(keys, group), options));
 
-function checkPausedGroup(selector: GroupSelector, call: string): string | undefined {
-  const group = checkSelectedGroup(selector, call);
-  const isMissing = group === undefined && "group" in selector;
-  checkArgument(!isMissing, "`group` is undefined; omit it to select the whole queue", call);
-  return group;
-}
-
 /** @internal */
 export async function pause(
   calls: QueueCalls,
@@ -61,11 +54,10 @@ export async function pause(
 ): Promise<void> {
   const call = "pause";
   checkOptions(options, ["group", "forMs", ...callOptions], call);
-  const group = checkPausedGroup(options, call);
+  const group = checkSelectedGroup(options, call);
   const limits = { ...limitsIn(options), ...atFloorLevel };
-  // An undefined `forMs` is rejected, because it would turn a short pause into an endless one.
-  if ("forMs" in options) {
-    const forMs = checkDelay(options.forMs!, { call, name: "forMs" });
+  if (options.forMs !== undefined) {
+    const forMs = checkDelay(options.forMs, { call, name: "forMs" });
     const ttlMs = Math.max(forMs, storeLimits.leaseMsMin);
     return await extendPause(calls, keys, { group, ttlMs }, limits);
   }
@@ -108,7 +100,7 @@ export async function resume(
   options: GroupSelector & CallOptions,
 ): Promise<void> {
   checkOptions(options, ["group", ...callOptions], "resume");
-  const group = checkPausedGroup(options, "resume");
+  const group = checkSelectedGroup(options, "resume");
   // Workers watch the queue's pause key, but not the pause keys of its groups. Resuming a group
   // therefore has to wake the workers explicitly.
   const wake = group === undefined ? [] : [{ put: keys.wake, value: "" }];

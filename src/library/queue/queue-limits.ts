@@ -19,6 +19,7 @@ import {
   checkCount,
   checkFields,
   checkFlag,
+  checkMissingValues,
   checkOptions,
   checkTtl,
 } from "../arguments.ts";
@@ -109,6 +110,8 @@ export async function setLimits(
   checkOptions(options, ["merge", ...callOptions], call);
   const { merge = true, ...rest } = options;
   if (!checkFlag(merge, { call, name: "merge" })) {
+    const notRemoved = Object.keys(limits).filter((name) => Reflect.get(limits, name) !== null);
+    checkMissingValues(limits, notRemoved, call, "replaced limits");
     await calls.root.txn({ do: writeSteps(keys, value) }, { ...rest, ...atFloorLevel });
     return;
   }

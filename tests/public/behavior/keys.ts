@@ -54,6 +54,20 @@ test("a failed condition throws an error that contains the current revision", as
   expect((await t.boat.get("guarded"))?.text()).toBe("2");
 });
 
+test("a range or a lease that is undefined is an error, but a cursor is not", async (t) => {
+  t.wrongResult("The calls read all keys, and wrote a key that never expired.");
+  await t.boat.put("k", "kept");
+  const missing = undefined as never;
+  for (const call of [
+    () => t.boat.list({ prefix: missing }),
+    () => t.boat.count({ to: missing }),
+    () => t.boat.put("k", "new", { lease: missing }),
+  ])
+    expect(await errorOf(call())).toMatchObject({ code: "invalid-argument" });
+  const [entry] = await t.boat.list({ prefix: "k", from: missing }, { limit: missing });
+  expect(entry?.text()).toBe("kept");
+});
+
 test("a condition that is undefined is an error, and nothing is written", async (t) => {
   await t.boat.put("k", "kept");
   const missing = undefined as never;

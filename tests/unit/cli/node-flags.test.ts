@@ -305,3 +305,14 @@ describe("secrets", () => {
     rmSync(join(folder, "secret"));
   });
 });
+
+test.each([
+  [{ RUSTY_BOAT_PEERS: "" }, "RUSTY_BOAT_PEERS is empty"],
+  [{ RUSTY_BOAT_JOIN: "" }, "RUSTY_BOAT_JOIN is empty"],
+  [{ RUSTY_BOAT_PEERS: "", RUSTY_BOAT_JOIN: "127.0.0.1:7102" }, ""],
+  [{ RUSTY_BOAT_PEERS: "1=127.0.0.1:7101", RUSTY_BOAT_JOIN: "" }, ""],
+])("with %j, an empty variable does not leave a node alone", async (environment, message) => {
+  const words = ["node", "--id=1", `--secret-file=${peerFile}`, "--check", "--json"];
+  const { stderr } = await runArgv(rootCommand, words, { environment });
+  expect(stderr && JSON.parse(stderr).error.message).toBe(message);
+});

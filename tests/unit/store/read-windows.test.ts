@@ -1,10 +1,10 @@
 /** Tests for how long a server holds the replies about cache entries, and what a check lists. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import * as fc from "fast-check";
 import { getOperation, listAllKeys, putOperation } from "../../../src/operations/command.ts";
 import { encodeCommand } from "../../../src/operations/encoding.ts";
 import { ReplacedEntries, replacedLimits } from "../../../src/store/caches/replaced-entries.ts";
-import { unsettledKeysMax } from "../../../src/store/caches/unsettled-keys.ts";
+import { UnsettledKeys, unsettledKeysMax } from "../../../src/store/caches/unsettled-keys.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
 
 const entry = (name: string, cache = "c") => `~boat-cache/${cache}/:${name}`;
@@ -12,14 +12,14 @@ const remove = (key: string) => ({ kind: "delete", key });
 const put = (key: string) => putOperation(key, Uint8Array.of(1));
 
 /** A leader at time 100 that has the entries "k" and "other". */
-function startLeader({ isLoading = false } = {}) {
+function startLeader({ isLoading = false, level = 10 } = {}) {
   const machine = storeDefinition().create();
   const { windows } = machine;
   let [index, sequence, now] = [0, 0, 0];
   const apply = (command) =>
     machine.apply(encodeCommand(command), { index: ++index, time: 0 }, null);
   const heldMs = (until: number) => Math.max(0, until - now);
-  machine.setLevel(10);
+  machine.setLevel(level);
   const { session } = apply({ kind: "register", nonce: 1 });
   const server = {
     advance(time: number, leaderTerm: number | null = 1) {
@@ -231,8 +231,34 @@ test("a key that two transactions have changed waits for the later end of their 
   server.check();
   server.write(txn(put("row"), remove(entry("other"))));
   server.write(txn(put("row"), remove(entry("k"))));
-  server.advance(112);
-  expect(server.read(getOperation("row"))).toBe(3);
+  expect(server.read(getOperation("row"))).toBe(11);
+});
+
+test("the server forgets a transaction once it is settled, and not before", () => {
+  using sweep = spyOn(UnsettledKeys.prototype, "sweep");
+  const server = afterTransaction();
+  server.advance(120);
+  server.check();
+  server.write(txn(put("row"), remove(entry("other"))));
+  expect(server.watch()).toBe(11);
+  server.advance(130);
+  expect([server.watch(), server.read(getOperation("row"))]).toEqual([1, 1]);
+  server.advance(200);
+  expect(sweep.mock.contexts[0].isEmpty).toBe(true);
+});
+
+test("a stale read of an entry waits only for a transaction", () => {
+  const server = afterTransaction();
+  server.write(remove(entry("other")));
+  const readStale = (name) => server.read(getOperation(entry(name)), "writer", true);
+  expect([readStale("k"), readStale("other")]).toEqual([7, 0]);
+});
+
+test("below level 10, where no client has a window, nothing waits", () => {
+  const server = startLeader({ level: 9 });
+  server.advance(100, null);
+  server.write(txn(put("row"), remove(entry("k"))));
+  expect([server.watch(), server.read(getOperation("row"))]).toEqual([0, 0]);
 });
 
 test("without a window, a transaction holds nothing on the leader, but it does on a follower", () => {
@@ -250,6 +276,15 @@ test("the replies about a queue's jobs wait if the transaction has changed that 
   const server = afterTransaction("queue/a/:id/1");
   const query = (prefix) => server.read({ kind: "queue-query", topic: "groups", prefix });
   expect([query("queue/a/:"), query("queue/b/:")]).toEqual([7, 0]);
+  const prefix = "queue/a/:waiting/";
+  const add = (fields) => server.read({ kind: "schedule", prefix, unique: "", ...fields });
+  expect([
+    server.read({ kind: "take", prefix }),
+    server.read({ kind: "sweep", prefix }),
+    add({ unique: "queue/a/:id/1" }),
+    add({ coalesce: "keep-delay" }),
+  ]).toEqual([7, 7, 7, 7]);
+  expect([add({}), add({ unique: "queue/a/:id/2" })]).toEqual([0, 0]);
 });
 
 test("lists of leases, and a fetched reply, can reveal any key", () => {
@@ -281,6 +316,7 @@ test("a server that has just loaded a store with keys assumes that any of them i
   const server = startLeader({ isLoading: true });
   server.advance(5);
   expect([server.watch(), server.read(getOperation("row"))]).toEqual([11, 11]);
+  expect(server.read({ kind: "time" })).toBe(0);
   server.advance(16);
   expect([server.watch(), server.read(getOperation("row"))]).toEqual([0, 0]);
 });

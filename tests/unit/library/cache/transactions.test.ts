@@ -107,3 +107,19 @@ test("beside such transactions, other writes and their watchers wait for no wind
   expect(await timeWrites(change(entry))).toBeLessThan(usualMs + 2);
   await watch.return();
 });
+
+test("a held event is sent as soon as the window has ended", async () => {
+  await t.other.cache("prices").put("oar", "0");
+  const watch = t.other.watch({ key: "price" });
+  await watch.ready;
+  for (let round = 0; round < rounds; round++) {
+    await t.cluster.advance(20);
+    await t.boat.cache("prices").get("oar");
+    const began = t.cluster.now;
+    void t.boat.txn({ do: ["price", entry].map((put) => ({ put, value: "1" })) });
+    await watch.next();
+    expect(t.cluster.now - began).toBeLessThan(20);
+    await t.boat.cache("prices").get("oar");
+  }
+  await watch.return();
+});
