@@ -59,7 +59,7 @@ export function checkFields(
   if (unknown === undefined) {
     // The fields of a class's instance can be getters, which `given` lacks.
     const isPlain = Object.getPrototypeOf(value) === Object.prototype;
-    return checkMissingValues(value, isPlain ? given! : fields, call);
+    return checkMissingValues(value, isPlain ? given! : fields, call, what);
   }
   const rule = `${what} must be an object with only these fields: ${fields.join(", ")}`;
   if (unknown === null) throw argumentError(`${rule}; received ${describeValue(value)}`, call);
@@ -71,12 +71,14 @@ const isMissing = (value: unknown): boolean => value === undefined || value === 
 
 /**
  * @internal Throws a BoatError if one of the fields is `undefined` or null, and omitting it would
- * widen the call. `scope` selects the exceptions in missing-values.ts.
+ * widen the call. `what` is as in `checkFields`. `scope` selects the exceptions in
+ * missing-values.ts, and is the call by default.
  */
 export function checkMissingValues(
   options: object,
   fields: readonly string[],
   call?: string,
+  what = "",
   scope?: string,
 ): void {
   const values = options as Readonly<Record<string, unknown>>;
@@ -86,7 +88,8 @@ export function checkMissingValues(
     const decision = decisionOf(name, scope ?? call?.split(":")[0]);
     if (typeof decision !== "object") continue;
     if (decision.unless !== undefined && !isMissing(values[decision.unless])) continue;
-    throw argumentError(`\`${name}\` is ${values[name]}; ${decision.advice}`, call);
+    const path = what.startsWith("`") ? `${what.slice(1, -1)}.${name}` : name;
+    throw argumentError(`\`${path}\` is ${values[name]}; ${decision.advice}`, call);
   }
 }
 

@@ -28,7 +28,7 @@ const orOmit = (purpose: string): Refusal => ({ advice: `pass a value, or omit i
 const each = (names: string, decision: Decision): Decisions =>
   Object.fromEntries(names.split(/\s+/).map((name) => [name, decision]));
 
-const bound = orOmit("for a range without that bound");
+const bound: Refusal = { advice: "pass a string, so that the call is not wider than you intend" };
 const flag: Refusal = { advice: "pass true or false, or omit it" };
 const singleNode = orOmit("for a single node");
 const defaultCredentials = orOmit("to use the default credentials");
@@ -36,9 +36,9 @@ const queueLimits = "running runningPerGroup waitingPerGroup bytesPerGroup rate"
 
 const byName: Decisions = {
   // Selectors
-  prefix: { advice: 'pass a string, or "" to select everything', unless: "key" },
+  prefix: { ...bound, unless: "key" },
   to: bound,
-  key: { advice: "pass a string", unless: "prefix" },
+  key: { ...bound, unless: "prefix" },
   group: orOmit("to select the whole queue"),
   state: { advice: "pass the state of the jobs" },
   olderThanMs: orOmit("to select jobs of any age"),

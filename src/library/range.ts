@@ -24,9 +24,11 @@ export const rangeFields: readonly (keyof Range)[] = ["prefix", "from", "to"];
  */
 export const emptyRange: Range = { prefix: "b", to: "a" };
 
+const describeRange = (path: string): string => (path === "" ? "the range" : `\`${path}\``);
+
 /** @internal Validates and encodes a range. Error messages prepend `path` to field names. */
 export function encodeRange(range: Range, call: string, path = ""): KeyRange {
-  checkFields(range, rangeFields, call, path === "" ? "the range" : `\`${path}\``);
+  checkFields(range, rangeFields, call, describeRange(path));
   const field = (name: string): Argument => ({
     call,
     name: path === "" ? name : `${path}.${name}`,
@@ -47,7 +49,7 @@ export function encodeRange(range: Range, call: string, path = ""): KeyRange {
  * `undefined`. A missing or undefined bound would select more keys than the caller intended.
  */
 export function encodeExplicitRange(range: Range, call: string, path = ""): KeyRange {
-  checkMissingValues(Object(range), rangeFields, call, "explicit range");
+  checkMissingValues(Object(range), rangeFields, call, describeRange(path), "explicit range");
   const hasBound = range?.prefix !== undefined || range?.to !== undefined || Boolean(range?.from);
   checkValue(
     range,

@@ -111,7 +111,7 @@ export async function setLimits(
   const { merge = true, ...rest } = options;
   if (!checkFlag(merge, { call, name: "merge" })) {
     const notRemoved = Object.keys(limits).filter((name) => Reflect.get(limits, name) !== null);
-    checkMissingValues(limits, notRemoved, call, "replaced limits");
+    checkMissingValues(limits, notRemoved, call, "the limits", "replaced limits");
     await calls.root.txn({ do: writeSteps(keys, value) }, { ...rest, ...atFloorLevel });
     return;
   }

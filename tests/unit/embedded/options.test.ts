@@ -53,7 +53,7 @@ test.each([
   [{ log: "info" }, "`log` must be a function"],
   [{ peers, secretFile }, "`peers` needs `id`"],
   [{ ...joins, peers }, "`peers` and `join` are mutually exclusive"],
-  [{ ...joins, listen: undefined }, "`join` needs this node's address: pass `"],
+  [{ id: 4, join: "a:1", secretFile }, "`join` needs this node's address: pass `"],
   [{ ...joins, replaces: 4 }, "`replaces` must differ"],
   [{ learner: true }, "`learner` needs `join`"],
   [{ id: 4, peers, secretFile }, "does not contain node 4"],
@@ -245,7 +245,7 @@ test("the options are passed on to the node's configuration", () => {
     isEmbedded: true,
     isMtuFixed: false,
   });
-  const replacing = { ...joins, listen: undefined, advertise: "10.0.0.4:1", replaces: 2 };
+  const replacing = { id: 4, join: "a:1", secretFile, advertise: "10.0.0.4:1", replaces: 2 };
   expect(configOf({ ...replacing, learner: false })).toMatchObject({
     join: { as: "voter", replaces: 2 },
     clusterId: 0,

@@ -226,7 +226,7 @@ test.each(publicOptions)("each option of %s has a decision, and follows it", asy
   for (const name of optional.filter((name) => typeof decisionOf(name, scope) === "object"))
     for (const value of [undefined, null])
       expect(await outcomeOf(call, { ...valid, [name]: value })).toMatch(
-        new RegExp(`^invalid-argument: .*\`${name}\` (is|must be) `),
+        new RegExp(`^invalid-argument: .*[.\`]${name}\` is ${value}; `),
       );
 
   const accepted = optional.filter((name) => decisionOf(name, scope) === "accepted");

@@ -2,8 +2,11 @@
  * Tests named keys as an application uses them. The cases for each kind of request are in
  * tests/unit/replica/access.test.ts.
  */
-import { expect, test } from "bun:test";
+
+import { expect, spyOn, test } from "bun:test";
 import type { Boat } from "../../../src/index.ts";
+import { SimCluster } from "../../../src/simulator/cluster.ts";
+import { storeOf } from "../../../src/simulator/server.ts";
 import { testCluster } from "../../../src/testing.ts";
 
 async function setUp() {
@@ -87,10 +90,12 @@ test("a prefix that would accidentally cover all queues or locks is rejected", a
 });
 
 test("a lock survives when another client attaches a key to its lease", async () => {
+  using start = spyOn(SimCluster.prototype, "start");
   const { cluster, operator, billing } = await setUp();
   const lock = await billing.lock("billing/own", { ttlMs: 3000 });
   const [waiter] = await operator.list({ prefix: "lock/billing/own/" });
-  await operator.put("shop/x", "", { lease: waiter.lease });
+  const { keys } = storeOf(start.mock.contexts[0].leaders()[0].replica);
+  await operator.put("shop/x", "", { lease: { id: keys.leaseOf(waiter.key) } });
   await cluster.advance("10s");
   expect(lock.signal.aborted).toBe(false);
 });

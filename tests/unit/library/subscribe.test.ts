@@ -228,7 +228,7 @@ test("invalid arguments are rejected, and the longest name works", async () => {
       () => boat.subscribe(channel, handler),
       "or `{ prefix }`",
     ]),
-    [() => boat.subscribe({ prefix: undefined }, handler), "`prefix` must be a string"],
+    [() => boat.subscribe({ prefix: undefined }, handler), "`channel.prefix` is undefined"],
     [() => boat.subscribe({ prefix: "", key: "a" }, handler), "key"],
     [() => boat.subscribe("a"), "`handler` must be a function"],
     [() => boat.subscribe("a", handler, { onMissed: 1 }), "`onMissed` must be a function"],

@@ -176,6 +176,8 @@ test("a follower keeps its old store until a large snapshot has arrived, and rej
   onRead.mockRestore();
   chunkReader.onRead(...read!);
   trio.catchUp();
+  // A store that has just been loaded holds its replies until any read window has ended.
+  cluster.clock.advance(500);
   expect(readStale()).toBe("found");
 });
 

@@ -255,7 +255,7 @@ test("a stale read of an entry waits only for a transaction", () => {
 });
 
 test("below level 10, where no client has a window, nothing waits", () => {
-  const server = startLeader({ level: 9 });
+  const server = startLeader({ level: 9, isLoading: true });
   server.advance(100, null);
   server.write(txn(put("row"), remove(entry("k"))));
   expect([server.watch(), server.read(getOperation("row"))]).toEqual([0, 0]);

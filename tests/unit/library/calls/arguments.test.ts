@@ -219,7 +219,7 @@ test.each([
 const lease = { id: 1 };
 const explicit =
   "must be a key or a range with only the string fields `prefix`, `from` and `to`, not";
-const unsetBound = "is undefined; pass a string, so that the range is not wider than you intend";
+const unsetBound = "is undefined; pass a string, so that the call is not wider than you intend";
 const keepLease = "put: `keepLease` excludes `ifAbsent`, `ttlMs`, `expiresAt` and `lease`";
 const noLease = "must be a lease returned by `await boat.lease({ ttlMs })`, not";
 const quota = (quotaBytes) => () => boat.createKey("a", { write: "", quotaBytes });
@@ -241,7 +241,7 @@ test.each(
       () => step({ put: "k", value: "", expiresAt: 2e12, lease }),
     ],
     [`put: \`lease\` ${noLease} an object with the field "id"`, put({ lease: { id: 0 } })],
-    [`put: \`lease\` ${noLease} null`, put({ lease: null })],
+    [`put: \`lease\` ${noLease} 7`, put({ lease: 7 })],
     [
       `delete: \`keys\` ${explicit} an object with the field "from"`,
       () => boat.delete({ from: "" }),

@@ -37,7 +37,7 @@ const reports = (kind, id = null) => [{ id, address: address(1), reachability: {
 
 test.each([
   ["the nodes option", { nodes }, { RUSTY_BOAT_URL: "/", RUSTY_BOAT_CLUSTER_ID: "ignored" }],
-  ["RUSTY_BOAT_URL", { nodes: null }, { RUSTY_BOAT_URL: nodes, RUSTY_BOAT_NODES: "/" }],
+  ["RUSTY_BOAT_URL", {}, { RUSTY_BOAT_URL: nodes, RUSTY_BOAT_NODES: "/" }],
   ["RUSTY_BOAT_NODES", {}, { RUSTY_BOAT_NODES: nodes }],
 ])(
   "the error hint names %s as the source of the nodes, and mentions a secret only if a node wants one",

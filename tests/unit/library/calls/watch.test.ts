@@ -35,8 +35,8 @@ test("a watch fails with a specific error if it is compacted, the store is repla
 
 test("a watch validates its options and passes them to the stream", async () => {
   for (const [options, rule] of [
-    [{ key: null }, "`key` must be a string, not null"],
-    [{ prefix: null }, "`prefix` must be a string, not null"],
+    [{ key: 1 }, "`key` must be a string, not 1"],
+    [{ prefix: 1 }, "`prefix` must be a string, not 1"],
     [{ key: "a", prefix: "" }, "`prefix` and `key` are mutually exclusive"],
     [{ previous: 1 }, "`previous` must be true or false, not 1"],
     [{ atLeader: 1 }, "`atLeader` must be true or false, not 1"],

@@ -200,7 +200,7 @@ describe("bulk changes", () => {
   test.each([
     [{}, "pass a job id, or a selector"],
     [{ all: true, colour: "a" }, "`colour` is unknown"],
-    [{ all: true, group: undefined }, "`group` in the selector is undefined"],
+    [{ all: true, group: undefined }, "`group` is undefined"],
     [{ all: false }, "`all` must be true"],
     [{ group: "" }, "`group` must be a non-empty string"],
     [{ state: "paused" }, "`state` must be one of"],
