@@ -194,6 +194,7 @@ const optionTypes: Readonly<Record<string, string>> = {
 function checkMoveOptions(options: MoveOptions): void {
   if (typeof options !== "object" || options === null)
     throw moveError("the options must be an object");
+  Boat.checkMissingValues(options, Object.keys(optionTypes), "moveQueue");
   for (const [name, value] of Object.entries(options)) {
     if (!Object.hasOwn(optionTypes, name))
       throw moveError(
@@ -202,7 +203,6 @@ function checkMoveOptions(options: MoveOptions): void {
     if (value !== undefined && typeof value !== optionTypes[name])
       throw moveError(`\`${name}\` must be a ${optionTypes[name]}`);
   }
-  Boat.checkMissingValues(options, Object.keys(optionTypes), "moveQueue");
   if (![undefined, "allow", "skip", "wait"].includes(options.overlap))
     throw moveError('`overlap` must be "allow", "skip" or "wait"');
 }

@@ -253,7 +253,9 @@ describe.skipIf(lacksRelease(lastRelease))("a cluster running the last release",
           keys: true,
         });
         expect([grantedTTL, keys.map(atob)]).toEqual(["600", ["app/ttl/a", "app/ttl/b"]]);
-        expect(await client("lease", "keep-alive", `${lease}`)).toMatchObject({ ttlMs: 600_000 });
+        expect(await user.call("lease/keepalive", { ID: lease })).toMatchObject({
+          result: { TTL: "600" },
+        });
         expect(await boat.list({ prefix: "app/ttl/" })).toHaveLength(2);
         expect(await boat.history("app/ttl/a")).toHaveLength(1);
         await user.call("lease/revoke", { ID: lease });

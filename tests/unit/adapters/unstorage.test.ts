@@ -1,7 +1,7 @@
 /** Tests the unstorage driver on a simulated cluster, without the unstorage package. */
 import { expect, spyOn, test } from "bun:test";
 import { boatDriver } from "../../../src/adapters/unstorage.ts";
-import { type Boat, BoatError } from "../../../src/index.ts";
+import { Boat, BoatError } from "../../../src/index.ts";
 import { testCluster } from "../../../src/testing.ts";
 import { useWarnings } from "../library/jobs/support.ts";
 
@@ -109,4 +109,15 @@ test("unstorage: `base` and an invalid `ttl` are refused", () => {
   expect(() => boatDriver({ base: "sessions" })).toThrow("its own `prefix`");
   for (const ttl of [-1, "1h", Number.NaN, {}]) expect(() => boatDriver({ ttl })).toThrow("`ttl`");
   for (const ttl of [0, "60", null]) expect(boatDriver({ ttl, base: "" }).name).toBe("rusty-boat");
+});
+
+test("unstorage: a driver with its own client sends earlier writes before it is disposed of", async () => {
+  await using cluster = await testCluster();
+  const [own, other] = [await cluster.connect(), await cluster.connect()];
+  using _ = spyOn(Boat, "open").mockResolvedValue(own);
+  const driver = boatDriver({ nodes: "127.0.0.1:7101" });
+  const written = driver.setItem("a", "1");
+  await Promise.all([written, driver.dispose()]);
+  expect((await other.get("unstorage/a"))?.text()).toBe("1");
+  await expect(own.get("a")).rejects.toMatchObject({ code: "closed" });
 });

@@ -136,9 +136,9 @@ export class Testbed {
         unixMs: server.unixMs,
       });
       server.changeRelease(releasedBuild().latestLevel);
-      // The released store runs inside this build's replica, whose transport needs these two parts.
-      const { codec, createService } = server.definition;
-      Object.assign(server, { definition: { ...definition, codec, createService } });
+      // The released store runs inside this build's replica, whose transport needs this codec.
+      const { codec } = server.definition;
+      Object.assign(server, { definition: { ...definition, codec } });
     }
     this.cluster.start();
   }
