@@ -4,9 +4,9 @@
  */
 
 import { OperatorError } from "../base/error.ts";
+import { noRevision, type Revision } from "../base/ids.ts";
 import { pluralize } from "../base/plural.ts";
 import {
-  type Compare,
   type LeaseId,
   noLease,
   type Operation,
@@ -16,7 +16,7 @@ import {
 import { chooseJump } from "../operations/revision-jump.ts";
 import type { Destination } from "./destination.ts";
 import { JobKeys } from "./job-keys.ts";
-import type { KeyChange, LiveKeys } from "./live-keys.ts";
+import { hasRevision, type KeyChange, type LiveKeys } from "./live-keys.ts";
 import { NewLeases } from "./new-leases.ts";
 import { expiryOf, SavedExpiry } from "./saved-expiry.ts";
 
@@ -41,8 +41,14 @@ export class BatchWriter {
    * is the input line of the last counted batch.
    */
   readonly done = { keys: 0, entries: 0, line: 0, revision: 0 };
-  /** Number of keys that were skipped because they already exist and `onlyAdds` is set. */
+  /**
+   * Number of keys that were skipped because they already exist and `onlyAdds` is set, or because
+   * they do not have their `ifRevision`.
+   */
   keptKeys = 0;
+  /** The revisions of the writes that had an `ifRevision`. */
+  readonly conditionalRevisions = new Set<number>();
+  readonly #onKept: ((change: KeyChange) => void) | undefined;
   readonly #destination: Destination;
   readonly #onlyAdds: boolean;
   readonly leases: NewLeases;
@@ -70,8 +76,17 @@ export class BatchWriter {
    */
   constructor(
     destination: Destination,
-    { onlyAdds = false, live }: { onlyAdds?: boolean; live?: LiveKeys | undefined } = {},
+    {
+      onlyAdds = false,
+      live,
+      onKept,
+    }: {
+      onlyAdds?: boolean;
+      live?: LiveKeys | undefined;
+      onKept?: ((change: KeyChange) => void) | undefined;
+    } = {},
   ) {
+    this.#onKept = onKept;
     this.#live = live;
     this.jobKeys = new JobKeys(destination);
     this.#onlyAdds = onlyAdds;
@@ -143,7 +158,11 @@ export class BatchWriter {
       nameOf,
       isOwn: () => this.leases.isOwn(cluster),
     });
-    const wanted = (sorted?.rest ?? all).filter(({ exists }) => !(this.#onlyAdds && exists));
+    const ordinary = sorted?.rest ?? all;
+    for (const change of ordinary) if (change.ifRevision === null) this.#keep(change);
+    const wanted = ordinary.filter(
+      ({ exists, ifRevision }) => ifRevision !== null && !(this.#onlyAdds && exists),
+    );
     const changes = wanted.map((change) =>
       names.has(change.key) ? { ...change, key: nameOf(change.key) } : change,
     );
@@ -216,9 +235,9 @@ export class BatchWriter {
       rest = joined.map(({ change }) => change);
       if (rest.length === 0) return;
       const operations = joined.map(({ change, lease }) => toOperation(change, lease));
-      const { operation, reply } = await this.#execute(operations, batch);
-      if (reply.kind === "transacted" && reply.branch === "else") {
-        // The transaction failed because some of the keys already exist. Split the batch in half
+      const { operation, reply } = await this.#execute(rest, operations, batch);
+      if (reply.kind === "transacted" && reply.branch === "else" && rest.length > 1) {
+        // The transaction failed because clients have written some of the keys. Split the batch in half
         // recursively, so that the other keys are still written. The halves have no key in common,
         // so they are sent concurrently.
         const half = rest.length >> 1;
@@ -235,22 +254,35 @@ export class BatchWriter {
     }
   }
 
-  async #leaseFor({ key, value, lease }: KeyChange, batch: Batch) {
+  async #leaseFor(change: KeyChange, batch: Batch) {
+    const { key, value, lease } = change;
     if (lease === undefined || value === null) return undefined;
     return this.leases.find(lease, batch.cluster, async () => {
       const put = putOperation(key, value!, { expiry: expiryOf(lease) });
-      const { operation, reply } = await this.#execute([put], batch);
+      const { operation, reply } = await this.#execute([change], [put], batch);
       if (!doneKinds.has(reply.kind)) throw this.#destination.errorOf(operation, reply);
       return reply.kind === "written" ? reply.lease : noLease;
     });
   }
 
-  async #execute(operations: readonly KeyOperation[], batch: Batch) {
-    const operation = joinOperations(operations, this.#onlyAdds);
+  #keep(change: KeyChange): void {
+    this.keptKeys += 1;
+    this.#onKept?.(change);
+  }
+
+  /** `operations` has one operation for each change. */
+  async #execute(changes: readonly KeyChange[], operations: readonly KeyOperation[], batch: Batch) {
+    const revisions = changes.map(({ ifRevision }) =>
+      this.#onlyAdds ? noRevision : (ifRevision ?? undefined),
+    );
+    const operation = joinOperations(operations, revisions);
     const reply = await this.#destination.send(operation, batch.timeouts);
-    if (reply.kind === "condition-failed") this.keptKeys += 1;
+    const isElse = reply.kind === "transacted" && reply.branch === "else";
+    if (reply.kind === "condition-failed" || (isElse && changes.length === 1))
+      this.#keep(changes[0]!);
     const isThen = reply.kind === "transacted" && reply.branch === "then";
     if (isThen || reply.kind === "written" || reply.kind === "deleted") {
+      if (changes[0]!.ifRevision !== undefined) this.conditionalRevisions.add(reply.revision);
       batch.entries += 1;
       batch.revision = Math.max(batch.revision, reply.revision);
     }
@@ -284,15 +316,25 @@ function toOperation({ key, value }: KeyChange, lease: LeaseId | undefined): Key
 
 /**
  * Combines the operations into one transaction. A single operation is left unwrapped, because a
- * value of the maximum size does not fit into a transaction.
+ * value of the maximum size does not fit into a transaction. `revisions` has the revision that each
+ * key must have, if any.
  */
-function joinOperations(operations: readonly KeyOperation[], ifAbsent: boolean): Operation {
+function joinOperations(
+  operations: readonly KeyOperation[],
+  revisions: readonly (Revision | undefined)[],
+): Operation {
   const [only] = operations;
-  if (only !== undefined && operations.length === 1)
-    return ifAbsent && only.kind === "put" ? { ...only, condition: { kind: "absent" } } : only;
-  const operands = operations.map(({ key }): Compare => ({ kind: "exists", keys: key }));
-  const compare: Compare = ifAbsent
-    ? { kind: "not", operand: { kind: "or", operands } }
-    : { kind: "and", operands: [] };
-  return { kind: "txn", compare, success: operations, failure: [] };
+  const [revision] = revisions;
+  if (only !== undefined && operations.length === 1) {
+    if (revision === undefined) return only;
+    if (only.kind === "put")
+      return {
+        ...only,
+        condition: revision === noRevision ? { kind: "absent" } : { kind: "revision", revision },
+      };
+  }
+  const operands = operations.flatMap(({ key }, at) =>
+    revisions[at] === undefined ? [] : hasRevision(key, revisions[at]),
+  );
+  return { kind: "txn", compare: { kind: "and", operands }, success: operations, failure: [] };
 }

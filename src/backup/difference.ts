@@ -3,6 +3,7 @@
  * one page of each list needs to be in memory.
  */
 import { bytesEqual } from "../base/bytes.ts";
+import { noRevision, type Revision } from "../base/ids.ts";
 import { latestLevel } from "../machine/feature-level.ts";
 import { type KeyVersion, noLease } from "../operations/command.ts";
 import { leaseBytes, sizeRulesAt } from "../operations/sizes/size-rules.ts";
@@ -16,6 +17,8 @@ export type Difference = {
   readonly version: KeyVersion;
   /** Whether this change can increase the size of the store. */
   readonly grows: boolean;
+  /** The key's revision in the cluster, or 0 if it does not exist there. */
+  readonly currentRevision: Revision;
 };
 
 export type Page = { readonly items: readonly KeyVersion[] };
@@ -49,9 +52,9 @@ export async function* compareKeys(
   const add = (
     kind: Difference["kind"],
     version: KeyVersion,
-    grows = kind === "added",
+    { grows = kind === "added", currentRevision = noRevision } = {},
   ): boolean => {
-    group.push({ kind, version, grows });
+    group.push({ kind, version, grows, currentRevision });
     bytes += version.key.length + (version.value?.length ?? 0);
     return bytes >= groupBytes;
   };
@@ -72,9 +75,9 @@ export async function* compareKeys(
           next.expiresAt === undefined ? leaseBytes : sizeRulesAt(level).ttlBytes;
         const addedBytes = next.lease === noLease || hasSameLease ? 0 : newLeaseBytes;
         const grows = next.value!.length + addedBytes > item.value!.length;
-        add(isEqual ? "unchanged" : "changed", next, grows);
+        add(isEqual ? "unchanged" : "changed", next, { grows, currentRevision: item.revision });
         next = rest.next().value;
-      } else add("deleted", item);
+      } else add("deleted", item, { currentRevision: item.revision });
     }
     yield take();
   }

@@ -20,6 +20,7 @@
 
 import { decodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
+import type { Revision } from "../base/ids.ts";
 import { pluralize } from "../base/plural.ts";
 import { formatLockName, type LockName } from "../client/locks/lock-queue.ts";
 import {
@@ -56,6 +57,11 @@ export type KeyChange = {
   readonly lease?: SavedLease | undefined;
   /** True if the key is known to exist in the destination store. */
   readonly exists?: boolean;
+  /**
+   * Writes the key only if it still has this revision, where 0 means that it does not exist. Null
+   * means that the key is already known to have changed.
+   */
+  readonly ifRevision?: Revision | null | undefined;
 };
 
 /** Describes the saved store that the keys come from. */
@@ -221,7 +227,8 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
       } else if (lease === undefined) {
         // The input may omit leases, so a key without a lease can still be a lock entry. If the
         // key's name looks like a lock entry, use a conditional write.
-        if (lock !== null && value !== null && sparesAll) add(key, "lock", lock, change);
+        if (lock !== null && value !== null && sparesAll && change.ifRevision !== null)
+          add(key, "lock", lock, change);
         else sorted.rest.push(change);
       } else if (sparesAll && isRateLimit(change)) {
         const name = key.slice(ratePrefix.length);
@@ -312,7 +319,13 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
     if (kind === "rate-limit") return step(absent(key), group.changes);
     if (kind === "lock") {
       const field = { kind: "number", field: "lease", keys: key } as const;
-      return step({ ...field, relation: "=", operand: 0 }, group.changes);
+      const hasNoLease: Compare = { ...field, relation: "=", operand: 0 };
+      const { ifRevision } = group.changes[0]!;
+      if (typeof ifRevision !== "number") return step(hasNoLease, group.changes);
+      return step(
+        { kind: "and", operands: [hasNoLease, hasRevision(key, ifRevision)] },
+        group.changes,
+      );
     }
     const known = this.#queues.get(name);
     if (known === null) {
@@ -373,6 +386,14 @@ function parseMark(reply: TxnOperationReply | undefined, revision: number): OwnQ
 }
 
 const always: Compare = { kind: "and", operands: [] };
+
+export const hasRevision = (key: string, revision: Revision): Compare => ({
+  kind: "number",
+  field: "revision",
+  keys: key,
+  relation: "=",
+  operand: revision,
+});
 
 const absent = (keys: Extract<Compare, { kind: "exists" }>["keys"]): Compare => ({
   kind: "not",

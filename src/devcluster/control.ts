@@ -18,7 +18,7 @@ import {
   type OperatorErrorDetails,
 } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
-import type { Faults, NodeAction, Partition } from "../gateway/control-action.ts";
+import type { Conditional, Faults, NodeAction, Partition } from "../gateway/control-action.ts";
 import { challenge } from "../gateway/key-header.ts";
 import { loopbackHost } from "../platform/local-hosts.ts";
 import { isSameMac } from "../protocol/encryption.ts";
@@ -31,8 +31,8 @@ export type ControlRequest =
    * cluster member. The supervisor stops that node and deletes the node's entry from
    * `cluster.json`.
    */
-  | { readonly kind: NodeAction | "remove"; readonly node: NodeId }
-  | { readonly kind: "partition"; readonly partition: Partition }
+  | ({ readonly kind: NodeAction | "remove"; readonly node: NodeId } & Conditional)
+  | ({ readonly kind: "partition"; readonly partition: Partition } & Conditional)
   /**
    * Starts a new node, which then joins the cluster. If `replaces` is set, the node with that ID is
    * removed once the new node has become a voter.

@@ -9,11 +9,20 @@ import { type Address, formatAddress } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { type NodeId, nodeId } from "../base/ids.ts";
-import { type ClusterStatus, clusterStatus } from "../client/status/cluster-status.ts";
+import {
+  type ClusterStatus,
+  clusterStatus,
+  mostUpToDate,
+} from "../client/status/cluster-status.ts";
 import { wallClock } from "../connection/cluster-observer.ts";
 import { queryCluster, runAdminRequest } from "../connection/node-client.ts";
 import { clusterLevel } from "../diagnostics/cluster-level.ts";
-import type { Faults, Partition } from "../gateway/control-action.ts";
+import {
+  type Faults,
+  findChange,
+  type Partition,
+  type Premise,
+} from "../gateway/control-action.ts";
 import { GatewayProcess } from "../gateway/gateway-process.ts";
 import { formatFlags, type GatewayConfig, type JoinOptions } from "../node/config.ts";
 import type { FolderClaim } from "../node/data-folder.ts";
@@ -252,6 +261,9 @@ export class LocalCluster {
   }
 
   async #executeAction(request: Exclude<ControlRequest, { kind: "add" }>): Promise<void> {
+    // Nothing is awaited between the check and the start of the action.
+    if ("premise" in request && request.premise !== undefined)
+      this.#checkPremise(request.premise, await this.#queryNodes());
     switch (request.kind) {
       case "state":
         return;
@@ -276,6 +288,23 @@ export class LocalCluster {
       default:
         return unreachable(request);
     }
+  }
+
+  #checkPremise(premise: Premise, { leader, nodes }: ClusterStatus): void {
+    const { halted, cutLinks } = this.#supervisor.faults;
+    const voters = mostUpToDate(nodes.flatMap(({ status }) => status ?? []))?.members.voters ?? [];
+    const present = { leader, voters, halted: halted.map(({ node }) => node), cutLinks };
+    const reason = this.#supervisor.isActing
+      ? "another command is stopping or starting a node"
+      : findChange(premise, present);
+    if (reason === null) return;
+    throw new OperatorError({
+      code: "conflict",
+      message: "nothing was done, because the cluster has changed since the question",
+      reason,
+      suggestions: [{ command: "cluster status" }],
+      exitCode: exitCodes.negative,
+    });
   }
 
   /**

@@ -66,6 +66,7 @@ export class Supervisor {
   readonly #nodesById = new Map<NodeId, ManagedNode>();
   #gatewayProblems: readonly string[] = [];
   #partition: Partition | null = null;
+  #actionCount = 0;
 
   constructor(options: SupervisorOptions) {
     this.#options = options;
@@ -119,6 +120,11 @@ export class Supervisor {
         blockedLinksOf(from, ids, this.#partition).sendTo.map((to) => linkName(from, to)),
       ),
     };
+  }
+
+  /** True while an action on some node is queued or running, so that `faults` is about to change. */
+  get isActing(): boolean {
+    return this.#actionCount > 0;
   }
 
   start(node: NodeId): Promise<void> {
@@ -219,7 +225,12 @@ export class Supervisor {
   #enqueue(node: NodeId, action: (managed: ManagedNode) => Promise<void>): Promise<void> {
     const managed = this.#nodesById.get(node);
     if (managed === undefined) return Promise.reject(unknownNodeError(node, this.#nodeIds));
-    const done = managed.queue.then(() => action(managed));
+    this.#actionCount += 1;
+    const done = managed.queue
+      .then(() => action(managed))
+      .finally(() => {
+        this.#actionCount -= 1;
+      });
     managed.queue = done.catch(() => undefined);
     return done;
   }

@@ -19,11 +19,26 @@ export type Partition = {
   readonly isOneWay: boolean;
 };
 
+/**
+ * The state of a local cluster that a question about a fault was based on. The supervisor rejects
+ * the action if the state is different.
+ */
+export type Premise = {
+  /** Null if there is no leader. In a request, null means that the leader does not matter. */
+  readonly leader: number | null;
+  readonly voters: readonly number[];
+  /** The nodes that are paused or stopped. */
+  readonly halted: readonly number[];
+  readonly cutLinks: readonly string[];
+};
+
+export type Conditional = { readonly premise?: Premise | undefined };
+
 export type ControlAction =
-  | { readonly kind: NodeAction; readonly node: NodeId }
+  | ({ readonly kind: NodeAction; readonly node: NodeId } & Conditional)
   /** Transfers leadership to the node. */
   | { readonly kind: "transfer"; readonly node: NodeId }
-  | { readonly kind: "partition"; readonly partition: Partition }
+  | ({ readonly kind: "partition"; readonly partition: Partition } & Conditional)
   | { readonly kind: "heal" };
 
 /** The faults of a local cluster, from time `at` until the next record. */
@@ -43,16 +58,40 @@ export const linkName = (from: number, to: number): string => `${from}>${to}`;
 
 /** Converts a JSON value to an action. Returns null if it is not a valid action. */
 export function parseControlAction(json: unknown): ControlAction | null {
-  const { kind, node, partition } = asRecord(json);
+  const { kind, node, partition, premise } = asRecord(json);
+  if (premise !== undefined && !isPremise(premise)) return null;
+  const condition = premise === undefined ? {} : { premise };
   if (kind === "heal") return { kind };
   if (kind === "transfer") return isNodeId(node) ? { kind, node } : null;
   const nodeAction = nodeActions.find((action) => action === kind);
-  if (nodeAction !== undefined) return isNodeId(node) ? { kind: nodeAction, node } : null;
+  if (nodeAction !== undefined)
+    return isNodeId(node) ? { kind: nodeAction, node, ...condition } : null;
   const { groups, isOneWay } = asRecord(partition);
   const isGroup = (group: unknown): group is NodeId[] =>
     Array.isArray(group) && group.length > 0 && group.every(isNodeId);
   if (kind !== "partition" || !Array.isArray(groups) || !groups.every(isGroup)) return null;
-  return { kind, partition: { groups, isOneWay: isOneWay === true } };
+  return { kind, partition: { groups, isOneWay: isOneWay === true }, ...condition };
+}
+
+function isPremise(json: unknown): json is Premise {
+  const { leader, voters, halted, cutLinks } = asRecord(json);
+  return (
+    (leader === null || isNodeId(leader)) &&
+    [voters, halted].every((nodes) => Array.isArray(nodes) && nodes.every(isNodeId)) &&
+    Array.isArray(cutLinks) &&
+    cutLinks.every((link) => typeof link === "string")
+  );
+}
+
+/** Returns what is different from `premise` now, or null if nothing is. */
+export function findChange(premise: Premise, present: Premise): string | null {
+  const differs = (field: "voters" | "halted" | "cutLinks"): boolean =>
+    premise[field].toSorted().join() !== present[field].toSorted().join();
+  if (differs("halted")) return "a node has been stopped, paused, started or resumed";
+  if (differs("cutLinks")) return "a link has been cut or healed";
+  if (differs("voters")) return "the voters are different";
+  if (premise.leader === null || premise.leader === present.leader) return null;
+  return present.leader === null ? "there is no leader now" : `node ${present.leader} leads now`;
 }
 
 const asRecord = (value: unknown): Readonly<Record<string, unknown>> =>

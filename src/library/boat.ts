@@ -36,6 +36,7 @@ import {
   type SubscribeOptions,
   Subscription,
 } from "./channels/subscription.ts";
+import { sweepQueueIf, transactEach } from "./conditional-requests.ts";
 import { leader, type ObserveOptions, observe } from "./election.ts";
 import { type EmbeddedNode, targetOfEmbedded } from "./embedded-node.ts";
 import {
@@ -96,6 +97,7 @@ import {
   type AnyTxnStep,
   type Scheduled,
   type Transaction,
+  type TxnCondition,
   type TxnListStep,
   type TxnResult,
   type TxnStep,
@@ -376,6 +378,16 @@ export class Boat {
   /** @internal */
   sweepQueue(step: SweepStep, options: CallOptions): Promise<SweptReply> {
     return queues.sweepQueue(this.#requests, step, options);
+  }
+
+  /** @internal */
+  sweepQueueIf(conditions: readonly TxnCondition[], step: SweepStep): Promise<SweptReply | null> {
+    return sweepQueueIf(this.#requests, conditions, step);
+  }
+
+  /** @internal */
+  txnEach(transactions: readonly Transaction<AnyTxnStep>[]): Promise<number> {
+    return transactEach(this.#requests, transactions);
   }
 
   /** @internal */

@@ -5,6 +5,7 @@
 import type { RemovalRequests } from "../connection/queue-removal.ts";
 import type { QueueQuery, SweepStep, SweptReply } from "../operations/queues/queue-operations.ts";
 import type { CallOptions, ReadOptions, Requests } from "./calls.ts";
+import { sweepQueueIf, transactEach } from "./conditional-requests.ts";
 import type { Entry, Listed, ListedKey } from "./entry.ts";
 import {
   type Query,
@@ -24,7 +25,13 @@ import {
   readClock,
   readTime,
 } from "./reads.ts";
-import { type AnyTxnResult, type AnyTxnStep, type Transaction, transact } from "./transaction.ts";
+import {
+  type AnyTxnResult,
+  type AnyTxnStep,
+  type Transaction,
+  type TxnCondition,
+  transact,
+} from "./transaction.ts";
 
 /** @internal */
 export type KeyCalls = {
@@ -51,6 +58,8 @@ export type KeyCalls = {
    */
   sweepQueue(step: SweepStep, options: CallOptions): Promise<SweptReply>;
   removalRequests(options: CallOptions): RemovalRequests;
+  sweepQueueIf(conditions: readonly TxnCondition[], step: SweepStep): Promise<SweptReply | null>;
+  txnEach(transactions: readonly Transaction<AnyTxnStep>[]): Promise<number>;
 };
 
 /** @internal */
@@ -66,4 +75,6 @@ export const keyCallsOf = (requests: Requests): KeyCalls => ({
   queryQueue: (query, options) => queryQueue(requests, query, options),
   sweepQueue: (step, options) => sweepQueue(requests, step, options),
   removalRequests: (options) => removalRequests(requests, options),
+  sweepQueueIf: (conditions, step) => sweepQueueIf(requests, conditions, step),
+  txnEach: (transactions) => transactEach(requests, transactions),
 });

@@ -2,6 +2,7 @@
 
 import { computed, effect, signal } from "@preact/signals";
 import { completeCommand } from "../base/data-flag.ts";
+import type { Premise } from "../gateway/control-action.ts";
 import { toKey } from "./format.ts";
 import { type ClusterView, clusterAt } from "./model/cluster-view.ts";
 import { type Leadership, leaderships } from "./model/leaderships.ts";
@@ -103,11 +104,11 @@ effect(() => {
   ownWrite.value = null;
 });
 
-export async function perform(control: Control): Promise<void> {
+export async function perform(control: Control, premise?: Premise): Promise<void> {
   showPresent();
   if (control.kind === "put" || control.kind === "delete")
     ownWrite.value = { key: control.key, after: Math.max(...view.value.nodes.map((n) => n.last)) };
-  const error = (await source.value?.control(control)) ?? null;
+  const error = (await source.value?.control(control, premise)) ?? null;
   lastCommand.value = { command: commandLine(commandFor(control)), error };
   revision.value += 1;
 }

@@ -61,6 +61,7 @@ import {
   unprotectedError,
   writeAccess,
 } from "./access.ts";
+import { CoveredKeys } from "./covered-keys.ts";
 import { awaitQuota, fallbackSpace } from "./fallback-space.ts";
 import { couldHaveHeld, type Fit, predictFit, Size } from "./fit.ts";
 
@@ -86,7 +87,7 @@ export type RestoreOptions = DestinationOptions & {
   readonly key?: string | undefined;
   /**
    * Called before a restore with a `prefix` changes or deletes existing keys. It throws to refuse.
-   * If it is set and there are no such keys, the restore also spares keys that appear later.
+   * If it is set, the restore skips the keys that clients write or delete after it was compared.
    */
   readonly confirm?: ((affected: AffectedKeys) => Promise<void>) | undefined;
   /** Leave out the saved jobs of queues that exist in the store, instead of failing. */
@@ -114,6 +115,8 @@ export type Restored = {
   /** The backed-up store reached `revision` at or before this wall-clock time. */
   readonly timeMs: number;
   readonly counts: Readonly<Record<Difference["kind"], number>>;
+  /** The keys that were skipped because they changed after `confirm` was called. */
+  readonly skipped: KeyExamples;
   readonly access: AccessSummary | null;
   readonly encryption: Loaded["encryption"];
   readonly warnings: readonly string[];
@@ -164,6 +167,8 @@ class Restore {
   /** Set if the restore needs a quota that the nodes provide only once the store is marked. */
   #largerQuotaBytes: number | null = null;
   #counts = noCounts();
+  #pass: Pass = "preview";
+  readonly #skipped = new KeyExamples();
   readonly #warnings: string[] = [];
 
   constructor(options: RestoreOptions) {
@@ -238,6 +243,7 @@ class Restore {
       revision: copy.revision,
       timeMs,
       counts,
+      skipped: this.#skipped,
       access: access?.restored ?? null,
       encryption,
       warnings,
@@ -256,7 +262,16 @@ class Restore {
             isDryRun,
             onLeftOut: (change) => this.#onLeftOut(change as RestoredChange),
           });
-    const writer = new BatchWriter(this.#destination, { onlyAdds, live });
+    const onKept = (change: KeyChange): void => {
+      this.#onLeftOut(change as RestoredChange);
+      if (this.#pass !== "freeing") this.#skipped.add(change.key);
+    };
+    const isConfirmed = base.covered !== undefined;
+    const writer = new BatchWriter(this.#destination, {
+      onlyAdds,
+      live,
+      onKept: isConfirmed ? onKept : undefined,
+    });
     return { ...base, live, writer, onlyAdds };
   }
 
@@ -285,19 +300,16 @@ class Restore {
    */
   async #checkPartial(base: WorkBase): Promise<Work> {
     const { confirm } = this.#options;
-    // Clients can write while the question is open, so look again after each answer.
-    let accepted = { changed: 0, deleted: 0 };
-    for (;;) {
-      const affected = await this.#findAffected(base);
-      const changed = affected.changed.count;
-      const deleted = affected.deleted.count;
-      if (confirm === undefined || (changed <= accepted.changed && deleted <= accepted.deleted)) {
-        const onlyAdds = confirm !== undefined && changed + deleted === 0;
-        return this.#createWork(base, { onlyAdds, isDryRun: false });
-      }
-      await confirm(affected);
-      accepted = { changed, deleted };
+    if (confirm === undefined) {
+      await this.#findAffected(base);
+      return this.#createWork(base, { onlyAdds: false, isDryRun: false });
     }
+    const covered = new CoveredKeys(await this.#destination.source.currentRevision());
+    const affected = await this.#findAffected({ ...base, covered });
+    if (affected.changed.count + affected.deleted.count === 0)
+      return this.#createWork(base, { onlyAdds: true, isDryRun: false });
+    await confirm(affected);
+    return this.#createWork({ ...base, covered }, { onlyAdds: false, isDryRun: false });
   }
 
   async #findAffected(base: WorkBase): Promise<AffectedKeys> {
@@ -556,7 +568,7 @@ class Restore {
    * should write. The "freeing" pass runs first and counts every key, so the "growing" pass does
    * not update the key counts.
    */
-  async *#differences(work: Work, pass: Pass): AsyncGenerator<readonly Difference[]> {
+  async *#differences(work: Work, pass: Pass): AsyncGenerator<readonly Planned[]> {
     const { loaded, writer, store, cluster } = work;
     const { copy } = loaded;
     const stage = pass === "freeing" || pass === "preview" ? "compared" : "restored";
@@ -569,19 +581,29 @@ class Restore {
     };
     let bytes = 0;
     const comparison = { isSameLease, level: this.#level };
-    for await (const compared of compareKeys(copy.pages(), this.#listCurrent(work), comparison)) {
+    const isCovered = pass === "preview" ? work.covered?.recorder() : work.covered?.checker();
+    const withCondition = (one: Difference): Planned => {
+      if (isCovered === undefined) return one;
+      const isUnchanged = isCovered(one) || writer.conditionalRevisions.has(one.currentRevision);
+      return { ...one, ifRevision: isUnchanged ? one.currentRevision : null };
+    };
+    for await (const page of compareKeys(copy.pages(), this.#listCurrent(work), comparison)) {
       this.#destination.throwIfAborted();
+      const compared = page.map(withCondition);
       const group = await withoutExpired(compared, work, pass !== "growing");
-      for (const { kind, version } of group) {
-        if (pass !== "growing") this.#counts[kind] += 1;
+      // `LiveKeys` must receive a queue's keys in sorted order, so write all queue keys in the same
+      // pass. The keys that a question no longer covers are reported in the last pass.
+      const isLate = ({ grows, version, ifRevision }: Planned): boolean =>
+        grows || ifRevision === null || (!this.#isWhole && isQueueKey(version.key));
+      const isInPass = (one: Planned): boolean =>
+        pass === "all" || pass === "preview" || isLate(one) === (pass === "growing");
+      for (const one of group) {
+        const { kind, version } = one;
+        // A key can change between the passes, so a conditional write is counted in its own pass.
+        const isConditional = one.ifRevision !== undefined && kind !== "unchanged";
+        if (isConditional ? isInPass(one) : pass !== "growing") this.#counts[kind] += 1;
         if (kind !== "deleted") bytes += version.key.length + version.value!.length;
       }
-      // `LiveKeys` must receive a queue's keys in sorted order, so write all queue keys in the same
-      // pass.
-      const isLate = ({ grows, version }: Difference): boolean =>
-        grows || (!this.#isWhole && isQueueKey(version.key));
-      const isInPass = (one: Difference): boolean =>
-        pass === "all" || pass === "preview" || isLate(one) === (pass === "growing");
       yield group.filter((one) => one.kind !== "unchanged" && isInPass(one));
       this.#options.onProgress?.({ stage, bytes, totalBytes: copy.bytes });
     }
@@ -685,7 +707,10 @@ class Restore {
     // `LiveKeys` reports the existing keys that it protects, so it must see them.
     const isWanted = ({ kind }: Difference): boolean =>
       !onlyAdds || kind === "added" || work.live !== undefined;
-    for (const pass of passes) await this.#writePass(work, this.#differences(work, pass), isWanted);
+    for (const pass of passes) {
+      this.#pass = pass;
+      await this.#writePass(work, this.#differences(work, pass), isWanted);
+    }
     // Write the saved turn numbers last. A queue serves its job groups
     // round-robin, and a group's turn number is its position in the rotation. The store assigned
     // new turn numbers while the jobs were being restored. If we kept those, a group whose number
@@ -706,7 +731,7 @@ class Restore {
 
   async #writePass(
     { loaded, writer, cluster }: Work,
-    compared: AsyncIterable<readonly Difference[]>,
+    compared: AsyncIterable<readonly Planned[]>,
     isWanted: (difference: Difference) => boolean,
   ): Promise<void> {
     const batches = new Batches(this.#options.batchKeysMax);
@@ -726,15 +751,17 @@ class Restore {
 const isSuccessorOf = ({ parent, unnamedUntil }: StoreIdentity, saved: StoreId): boolean =>
   unnamedUntil === noRevision && parent === saved;
 
+type Planned = Difference & Pick<KeyChange, "ifRevision">;
+
 type RestoredChange = KeyChange & { readonly kind: Difference["kind"]; isLeftOut: boolean };
 
-function toChange({ kind, version }: Difference, { copy }: Loaded): RestoredChange {
+function toChange({ kind, version, ifRevision }: Planned, { copy }: Loaded): RestoredChange {
   const { key } = version;
   // The expiry time is irrelevant for a key that is being deleted.
   const saved = kind === "deleted" ? { ...version, expiresAt: undefined } : version;
   const lease = savedLeaseOf(saved, (id) => copy.ttlOf(id));
   const value = kind === "deleted" ? null : version.value;
-  return { kind, key, value, lease, exists: kind !== "added", isLeftOut: false };
+  return { kind, key, value, lease, exists: kind !== "added", ifRevision, isLeftOut: false };
 }
 
 /**
@@ -743,11 +770,11 @@ function toChange({ kind, version }: Difference, { copy }: Loaded): RestoredChan
  * version.
  */
 async function withoutExpired(
-  group: readonly Difference[],
+  group: readonly Planned[],
   { loaded, writer: { expiry }, cluster }: Work,
   isCounted: boolean,
-): Promise<readonly Difference[]> {
-  const remaining: Difference[] = [];
+): Promise<readonly Planned[]> {
+  const remaining: Planned[] = [];
   for (const difference of group) {
     const { kind, version } = difference;
     const mayExpire = version.expiresAt !== undefined && (kind === "added" || kind === "changed");
@@ -756,12 +783,12 @@ async function withoutExpired(
       continue;
     }
     if (isCounted) expiry.noteLeftOut(version.key);
-    if (kind === "changed") remaining.push({ kind: "deleted", version, grows: false });
+    if (kind === "changed") remaining.push({ ...difference, kind: "deleted", grows: false });
   }
   return remaining;
 }
 
-type WorkBase = Pick<Work, "loaded" | "store" | "cluster">;
+type WorkBase = Pick<Work, "loaded" | "store" | "cluster" | "covered">;
 
 type Work = {
   /**
@@ -772,6 +799,8 @@ type Work = {
   readonly loaded: Loaded;
   readonly writer: BatchWriter;
   readonly store: StoreState;
+  /** Set if the restore may write only the keys that its question covered. */
+  readonly covered?: CoveredKeys;
   /** If true, existing keys are never changed or deleted. */
   readonly onlyAdds: boolean;
   /**

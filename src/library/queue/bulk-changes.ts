@@ -4,6 +4,7 @@
  * steps.
  */
 import { removeQueueInSteps } from "../../connection/queue-removal.ts";
+import type { SweptReply } from "../../operations/queues/queue-operations.ts";
 import { checkOptions, checkValue } from "../arguments.ts";
 import { type CallOptions, callOptions } from "../calls.ts";
 import { encodeKey } from "../entry.ts";
@@ -30,7 +31,7 @@ export type BulkOptions = CallOptions & {
 };
 
 /** @internal */
-export type BulkChange = Pick<Sweep, "untilRevision"> & {
+export type BulkChange = Pick<Sweep, "untilRevision" | "elapsedMs"> & {
   readonly call: BulkCall;
   readonly selector: JobSelector;
 };
@@ -108,31 +109,31 @@ async function* retryPages(
   const now = async (): Promise<number> => (await root.readTime(options)).unixMs;
   const untilRevision = cutoff.untilRevision ?? (await presentRevision(root, keys.failed, options));
   const failedUntil =
-    selection.olderThanMs === undefined ? undefined : (await now()) - selection.olderThanMs;
+    selection.olderThanMs === undefined
+      ? undefined
+      : (await now()) - selection.olderThanMs - (cutoff.elapsedMs?.() ?? 0);
   yield* retryCoalescingJobs(root, keys, { untilRevision, failedUntil }, options);
   // Keep both cutoffs, so that the sweep does not pick up coalescing jobs that have failed or
   // become old enough in the meantime.
   const olderThanMs =
     failedUntil === undefined ? undefined : Math.max(0, (await now()) - failedUntil);
-  const rest = { ...selection, olderThanMs };
-  yield* sweepPages(root, keys, { action, selection: rest, untilRevision }, options);
+  const rest = cutoff.elapsedMs === undefined ? { ...selection, olderThanMs } : selection;
+  yield* sweepPages(root, keys, { ...cutoff, action, selection: rest, untilRevision }, options);
 }
 
 /** Processes the selected jobs page by page, and yields the number of jobs in each page. */
 async function* sweepPages(
   root: KeyCalls,
   keys: QueueKeys,
-  { action, selection, untilRevision }: Sweep,
+  { action, selection, untilRevision, elapsedMs = () => 0 }: Sweep,
   options: CallOptions,
 ): AsyncGenerator<number, undefined> {
-  const { olderThanMs } = selection;
   const group = encodeGroup(selection.group);
   const fields = {
     kind: "sweep",
     prefix: encodeKey(keys.all),
     action,
     group,
-    olderThanMs,
   } as const;
   const { states } = selection;
   // While the first pass runs, a job can move into a state that the pass has already visited. For
@@ -142,7 +143,10 @@ async function* sweepPages(
   const passes = action === "delete" && states.length > 1 ? [...states, ...states] : states;
   for (const state of passes)
     for (let after: string | null = ""; after !== null;) {
-      const reply = await root.sweepQueue({ ...fields, state, after, untilRevision }, options);
+      const olderThanMs =
+        selection.olderThanMs === undefined ? undefined : selection.olderThanMs + elapsedMs();
+      const step = { ...fields, state, after, olderThanMs, untilRevision };
+      const reply: SweptReply = await root.sweepQueue(step, options);
       untilRevision ??= reply.revision;
       after = reply.continueAfter;
       yield reply.jobs;
@@ -174,10 +178,10 @@ function checkBulkOptions(options: BulkOptions, call: string) {
 }
 
 /**
- * Validates the options and runs a bulk change step by step, reporting progress after each step.
+ * @internal Validates the options and runs a bulk change step by step, reporting progress after each step.
  * Returns the total number of jobs processed.
  */
-async function sumSteps(
+export async function sumSteps(
   call: string,
   options: BulkOptions,
   steps: (limits: CallOptions) => AsyncIterable<number>,

@@ -1,44 +1,294 @@
-/** Limits a bulk change to the jobs that a user has agreed to, for the CLI and the web UI. */
+/**
+ * Limits a change of many jobs to those that a question covered, for the CLI and the web UI.
+ *
+ * A job is covered if it matched the selector when the question was asked, and has not changed since.
+ * The store checks this in the step that changes the job:
+ *
+ * - A waiting or delayed job is covered while its key has not been written. Starting, requeuing and
+ *   new data all write the key. A delayed job must also not have become due.
+ * - A running job is covered while its run lasts. A lease renewal moves the job to another key, so
+ *   the runs are remembered by name. There are only as many as the workers have slots.
+ * - Failed and completed jobs do not change, so the store's sweep only needs a revision.
+ */
+import {
+  formatGroup,
+  parseRunning,
+  parseWaiting,
+  readyPrefix,
+  runOfKey,
+} from "../../operations/queues/queue-keys.ts";
+import { type Entry, encodeKey } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
-import { type BulkChange, countSelected } from "./bulk-changes.ts";
-import { checkSelector } from "./job-selector.ts";
-import { presentRevision, type QueueKeys } from "./jobs.ts";
+import type { Range } from "../range.ts";
+import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
+import { type BulkChange, changeJobs, countSelected, sumSteps } from "./bulk-changes.ts";
+import { signalStep } from "./job-changes.ts";
+import { checkSelector, type Selection } from "./job-selector.ts";
+import { dueOfQueued, type JobState } from "./job-types.ts";
+import { deleteId, parseJob, presentRevision, type QueueKeys } from "./jobs.ts";
 import { describeSelection } from "./queue-texts.ts";
+import { msUntil, type QueueTime, queuedRanges, readQueueTime } from "./queue-time.ts";
+import { listSchedules, removeUnchangedSchedule } from "./schedules.ts";
 
 type Confirmation = {
-  /** The number of jobs that may be changed without a question. */
-  readonly acceptedCount: number;
   /** Asks about the described jobs, and throws if the user declines. */
   readonly ask: (jobs: string) => Promise<void>;
   readonly nowMs: () => number;
+  readonly onProgress: (jobs: number) => void;
 };
 
-/**
- * @internal Asks until the user has accepted at least as many jobs as the selector matches. Returns
- * the change to run, or null if no job matches. The change leaves out the jobs that are added, fail
- * or become old enough while a question is open.
- */
-export async function confirmChange(
+/** @internal The numbers of jobs that the question named, that were changed, and that still match. */
+export type ConfirmedChange = Readonly<Record<"asked" | "changed" | "spared", number>>;
+
+/** @internal Asks once, and then changes the jobs that the question covered. Asks nothing if no job matches. */
+export async function changeConfirmedJobs(
   root: KeyCalls,
   keys: QueueKeys,
-  { call, selector }: BulkChange,
-  { acceptedCount, ask, nowMs }: Confirmation,
-): Promise<BulkChange | null> {
-  const selection = checkSelector(selector, call);
-  const untilRevision = await presentRevision(root, keys.failed, {});
-  const startedAt = nowMs();
-  const change = (): BulkChange => {
-    if (selector.olderThanMs === undefined) return { call, selector, untilRevision };
-    const olderThanMs = selector.olderThanMs + Math.floor(nowMs() - startedAt);
-    return { call, selector: { ...selector, olderThanMs }, untilRevision };
-  };
-  // An older job can still enter the state, for example when its delay ends, so count again after
-  // each question.
-  for (let accepted = acceptedCount; ;) {
-    const count = await countSelected(root, keys, change());
-    if (count === 0) return null;
-    if (count <= accepted) return change();
-    await ask(describeSelection(selection, count));
-    accepted = count;
+  change: BulkChange,
+  { ask, nowMs, onProgress }: Confirmation,
+): Promise<ConfirmedChange> {
+  const covered = await CoveredJobs.read(root, keys, change, nowMs);
+  const asked = covered.count;
+  if (asked === 0) return { asked, changed: 0, spared: 0 };
+  await ask(describeSelection(checkSelector(change.selector, change.call), asked));
+  const changed = await covered.change(onProgress);
+  return { asked, changed, spared: await countSelected(root, keys, change) };
+}
+
+const allJobs: readonly BulkChange[] = [
+  { call: "cancel", selector: { all: true } },
+  { call: "discard", selector: { state: "failed" } },
+  { call: "discard", selector: { state: "completed" } },
+];
+
+/**
+ * @internal Asks once, and then deletes the jobs and schedules that the question covered. The queue
+ * itself, with its limits and pauses, is removed only if nothing else is left in it.
+ */
+export async function removeConfirmedQueue(
+  root: KeyCalls,
+  keys: QueueKeys,
+  { ask, nowMs, onProgress }: Confirmation,
+): Promise<ConfirmedChange & { readonly isRemoved: boolean }> {
+  const revision = await presentRevision(root, keys.limits, {});
+  const schedules = await listSchedules({ root }, keys, {});
+  // The finished jobs are read first, so that a job that finishes meanwhile is not counted twice.
+  const parts: CoveredJobs[] = [];
+  for (const change of allJobs.toReversed())
+    parts.unshift(await CoveredJobs.read(root, keys, change, nowMs));
+  const asked = parts.reduce((sum, { count }) => sum + count, 0);
+  await ask(countOf(asked));
+  await Promise.all(schedules.map((one) => removeUnchangedSchedule(root, keys, one)));
+  let changed = 0;
+  for (const part of parts) changed += await part.change((jobs) => onProgress(changed + jobs));
+  const isRemoved = await removeEmptyQueue(root, keys, revision);
+  let spared = 0;
+  if (!isRemoved) for (const change of allJobs) spared += await countSelected(root, keys, change);
+  return { asked, changed, spared, isRemoved };
+}
+
+/** Removes a queue, unless it has a job, a schedule, or a setting that is newer than `revision`. */
+async function removeEmptyQueue(
+  root: KeyCalls,
+  keys: QueueKeys,
+  revision: number,
+): Promise<boolean> {
+  const { ranked, grouped, anyRunning, failed, done, recent, repeat } = keys;
+  const conditions: TxnCondition[] = [
+    { prefix: keys.waiting, from: `${keys.paused}\0`, exists: false },
+    ...[ranked, grouped, anyRunning, failed, done, recent, repeat].map((prefix) => ({
+      prefix,
+      exists: false,
+    })),
+    ...[keys.limits, keys.paused, keys.pausedGroup].map((prefix) => ({
+      prefix,
+      maxRevision: revision,
+    })),
+  ];
+  const step = { kind: "sweep", prefix: encodeKey(keys.all), action: "remove", after: "" } as const;
+  for (;;) {
+    const reply = await root.sweepQueueIf(conditions, step);
+    if (reply === null || reply.continueAfter === null) return reply !== null;
   }
 }
+
+/** The state of the store when a question was asked. */
+type Moment = {
+  readonly revision: number;
+  readonly time: QueueTime;
+  readonly elapsedMs: () => number;
+};
+
+/** How often a running job is looked up again if a lease renewal has just moved it. */
+const runningAttemptsMax = 5;
+
+class CoveredJobs {
+  count = 0;
+  readonly #root: KeyCalls;
+  readonly #keys: QueueKeys;
+  readonly #change: BulkChange;
+  readonly #selection: Selection;
+  readonly #moment: Moment;
+  /** The covered running jobs, named by `runOfKey`. */
+  readonly #runs = new Set<string>();
+
+  static async read(
+    root: KeyCalls,
+    keys: QueueKeys,
+    change: BulkChange,
+    nowMs: () => number,
+  ): Promise<CoveredJobs> {
+    const startedAt = nowMs();
+    const revision = await presentRevision(root, keys.failed, {});
+    const time = await readQueueTime(root, keys, {});
+    const elapsedMs = (): number => Math.ceil(nowMs() - startedAt);
+    const covered = new CoveredJobs(root, keys, change, { revision, time, elapsedMs });
+    await covered.#count();
+    return covered;
+  }
+
+  private constructor(root: KeyCalls, keys: QueueKeys, change: BulkChange, moment: Moment) {
+    this.#root = root;
+    this.#keys = keys;
+    this.#change = change;
+    this.#selection = checkSelector(change.selector, change.call);
+    this.#moment = moment;
+  }
+
+  async #count(): Promise<void> {
+    const keys = this.#keys;
+    if (this.#change.call !== "cancel") {
+      const untilRevision = this.#moment.revision;
+      this.count = await countSelected(this.#root, keys, { ...this.#change, untilRevision });
+      return;
+    }
+    const keysOnly = this.#selection.olderThanMs === undefined;
+    // The running jobs are read first, so that a job that starts meanwhile is not counted twice.
+    if (this.#selects("running"))
+      for await (const page of this.#root.pages({ prefix: keys.anyRunning }, { keysOnly }))
+        for (const entry of page)
+          if (this.#matches(entry, parseRunning(keys, entry.key).group))
+            this.#runs.add(runOfKey(keys, entry.key));
+    this.count = this.#runs.size;
+    for await (const page of this.#queuedPages(keysOnly)) this.count += page.length;
+  }
+
+  /** Changes the jobs that are still covered, and returns their number. */
+  change(onProgress: (jobs: number) => void): Promise<number> {
+    if (this.#change.call === "cancel")
+      return sumSteps("cancel", { onProgress }, () => this.#cancelPages());
+    const { revision: untilRevision, elapsedMs } = this.#moment;
+    const change = { ...this.#change, untilRevision, elapsedMs };
+    return changeJobs(this.#root, this.#keys, change, { onProgress });
+  }
+
+  #selects(state: JobState): boolean {
+    return this.#selection.states.includes(state);
+  }
+
+  /** `group` is the job's group as it appears in keys. The value is needed only to check the age. */
+  #matches(entry: Entry, group: string | undefined): boolean {
+    const { group: selected, olderThanMs } = this.#selection;
+    if (selected !== undefined && group !== formatGroup(selected)) return false;
+    if (olderThanMs === undefined) return true;
+    return (parseJob(entry)?.addedAt ?? 0) <= this.#moment.time.unixMs - olderThanMs;
+  }
+
+  /** Returns the ranges that held the selected waiting and delayed jobs at the question. */
+  #queuedRanges(): Range[] {
+    const keys = this.#keys;
+    const { group } = this.#selection;
+    const { plain, ready, unsorted, groupedReady, groupedUnsorted, delayed } = queuedRanges(
+      keys,
+      this.#moment.time,
+    );
+    const waiting =
+      group === undefined
+        ? [...plain, ready, unsorted, groupedReady, groupedUnsorted]
+        : [{ prefix: readyPrefix(keys, formatGroup(group)) }, groupedUnsorted];
+    return [
+      ...(this.#selects("waiting") ? waiting : []),
+      ...(this.#selects("delayed") ? delayed : []),
+    ].filter(({ prefix }) => group === undefined || prefix.startsWith(keys.grouped));
+  }
+
+  async *#queuedPages(keysOnly: boolean): AsyncGenerator<Entry[], undefined> {
+    for (const range of this.#queuedRanges())
+      for await (const page of this.#root.pages(range, { keysOnly, live: true }))
+        yield page.filter(
+          (entry) =>
+            entry.revision <= this.#moment.revision &&
+            this.#matches(entry, parseWaiting(this.#keys, entry.key)?.group),
+        );
+  }
+
+  /** Cancels the queued jobs first, so that they do not start in the slots of the running ones. */
+  async *#cancelPages(): AsyncGenerator<number, undefined> {
+    for await (const page of this.#queuedPages(false))
+      if (page.length > 0) yield await this.#cancelQueued(page);
+    for (let attempt = 0; attempt < runningAttemptsMax && this.#runs.size > 0; attempt++)
+      yield await this.#cancelRunning();
+  }
+
+  async #cancelQueued(entries: readonly Entry[]): Promise<number> {
+    const keys = this.#keys;
+    const now = await readQueueTime(this.#root, keys, {});
+    const hasBecomeDue = ({ key }: Entry): boolean => {
+      const due = dueOfQueued(keys, key);
+      return msUntil(due, this.#moment.time) > 0 && msUntil(due, now) <= 0;
+    };
+    const changes = entries
+      .filter((entry) => !hasBecomeDue(entry))
+      .map((entry) => ({
+        if: [{ key: entry.key, revision: entry.revision }],
+        do: this.#cancelSteps(entry, { isRunning: false }),
+      }));
+    return await this.#root.txnEach(changes);
+  }
+
+  /** Cancels the covered runs, and keeps only those in `#runs` that may have been renewed. */
+  async #cancelRunning(): Promise<number> {
+    const keys = this.#keys;
+    const runs = new Set(this.#runs);
+    this.#runs.clear();
+    let cancelled = 0;
+    // Each job needs its own commit, because its `signal` names the job that a worker must abort.
+    for await (const page of this.#root.pages({ prefix: keys.anyRunning }, { live: true }))
+      await Promise.all(
+        page.map(async (entry) => {
+          const run = runOfKey(keys, entry.key);
+          if (!runs.has(run)) return;
+          const { succeeded } = await this.#root.txn({
+            if: [{ key: entry.key, exists: true }],
+            do: this.#cancelSteps(entry, { isRunning: true }),
+          });
+          if (succeeded) cancelled += 1;
+          else this.#runs.add(run);
+        }),
+      );
+    return cancelled;
+  }
+
+  #cancelSteps(entry: Entry, { isRunning }: { readonly isRunning: boolean }): AnyTxnStep[] {
+    const record = parseJob(entry);
+    return [
+      { delete: entry.key },
+      ...(record === null ? [] : deleteId(this.#keys, record)),
+      signalStep(this.#keys, { cancelled: isRunning && record !== null ? [record.id] : [] }),
+    ];
+  }
+}
+
+/** @internal Describes the result, such as "2 of 3 jobs cancelled; left alone 1 job that …". */
+export function describeConfirmed(
+  { asked, changed, spared }: ConfirmedChange,
+  done: string,
+): string {
+  const jobs =
+    changed === asked ? countOf(changed) : `${changed.toLocaleString("en")} of ${countOf(asked)}`;
+  if (spared === 0) return `${jobs} ${done}`;
+  return `${jobs} ${done}; left alone ${countOf(spared)} that arrived or changed after the question`;
+}
+
+const countOf = (jobs: number): string =>
+  `${jobs.toLocaleString("en")} ${jobs === 1 ? "job" : "jobs"}`;

@@ -28,8 +28,8 @@ export const signalStep = (keys: QueueKeys, signal: Signal): AnyTxnStep => ({
   value: signal,
 });
 
-/** A stored job whose `entry` is reduced to its key and revision. */
-type LocatedJob = Omit<StoredJob, "entry"> & {
+/** @internal A stored job whose `entry` is reduced to its key and revision. */
+export type LocatedJob = Omit<StoredJob, "entry"> & {
   readonly entry: Pick<ListedKey, "key" | "revision">;
 };
 
@@ -46,8 +46,8 @@ export const cancelSteps = (
     ? [{ delete: entry.key }, ...deleteId(keys, record)]
     : null;
 
-/** Returns whether the job that has the ID is still the job that the caller means. */
-type IsMeant = (record: JobRecord) => boolean;
+/** Returns whether the job that has the ID is still as the user saw it. */
+type IsMeant = (job: LocatedJob) => boolean;
 
 /** @internal */
 export async function cancelJob(
@@ -55,12 +55,13 @@ export async function cancelJob(
   keys: QueueKeys,
   id: string,
   options: CallOptions,
-  isMeant: IsMeant = () => true,
+  isMeant?: IsMeant,
 ): Promise<boolean> {
   checkJobId(keys, id, "cancel");
   checkOptions(options, callOptions, "cancel");
-  return await changeJob(calls, keys, { call: "cancel", id, options }, (job) => {
-    const steps = isMeant(job.record) ? cancelSteps(keys, job) : null;
+  const ignoresData = isMeant === undefined;
+  return await changeJob(calls, keys, { call: "cancel", id, options, ignoresData }, (job) => {
+    const steps = isMeant?.(job) === false ? null : cancelSteps(keys, job);
     // Write the `signal` key even if the job is not running, so that the queue still has at least
     // one key. If the queue had no keys left, an import would treat the queue as empty and fill it
     // again. The canceled job would then come back.
@@ -104,7 +105,7 @@ export async function rescheduleJob(
     let isRunning = false;
     const isChanged = await changeJob(calls, keys, { call, id, options: limits }, (job) => {
       isRunning = job.place === "running";
-      if (job.place !== "queued" || !isMeant(job.record)) return null;
+      if (job.place !== "queued" || !isMeant(job)) return null;
       return [{ delete: job.entry.key }, ...enqueueAgain(keys, withIdKey(job.record), time)];
     });
     if (!isRunning || calls.sleep === undefined || pauses === pausesForPrefetched) return isChanged;
@@ -130,7 +131,14 @@ async function changeJob(
     call,
     id,
     options,
-  }: { readonly call: string; readonly id: string; readonly options: CallOptions },
+    ignoresData = false,
+  }: {
+    readonly call: string;
+    readonly id: string;
+    readonly options: CallOptions;
+    /** Whether the change applies even if a coalescing job has just received new data. */
+    readonly ignoresData?: boolean;
+  },
   stepsFor: (job: LocatedJob) => AnyTxnStep[] | null,
 ): Promise<boolean> {
   const { root } = calls;
@@ -141,10 +149,10 @@ async function changeJob(
     const steps = job && stepsFor(job);
     if (job === null || steps === null) return false;
     // For a running job, only require that the key still exists, because progress updates change
-    // its revision. New data for a coalescing job does too, which does not matter to `cancel`.
+    // its revision.
     const { key, revision }: LocatedJob["entry"] = job.entry;
     const coalesces = coalesceKeyOf(job.record) !== undefined;
-    const ignoresValue = job.place === "running" || (coalesces && call === "cancel");
+    const ignoresValue = job.place === "running" || (coalesces && ignoresData);
     const isThere = ignoresValue ? { key, exists: true } : { key, revision };
     const change = { if: [isThere], do: steps };
     if ((await root.txn(change, options)).succeeded) return true;

@@ -383,7 +383,7 @@ async function writeSchedule(
 
 /** @internal Returns a queue's schedules, sorted by name. */
 export async function listSchedules(
-  { root }: QueueCalls,
+  { root }: Pick<QueueCalls, "root">,
   keys: QueueKeys,
   options: CallOptions,
   { from = "", ...page }: { readonly from?: string; readonly limit?: number } = {},
@@ -393,22 +393,52 @@ export async function listSchedules(
     await root.list({ prefix: keys.repeat, from: keys.repeat + from }, { ...options, ...page })
   ).flatMap((entry) => {
     const record = parseSchedule(entry);
-    if (record === null) return [];
-    const { timing, rules, data, nextAt, lastAt, skipped = 0 } = record;
-    const { group, overlap = record.checksPrevious && "wait" } = rules ?? {};
-    const name = entry.key.slice(keys.repeat.length);
-    const jobName = nameOf(rules ?? {});
-    return {
-      name,
-      ...(jobName === undefined ? {} : { jobName }),
-      data,
-      ...timing,
-      nextAt,
-      ...(lastAt === undefined ? {} : { lastAt }),
-      ...(group === undefined ? {} : { group }),
-      ...(overlap === undefined ? {} : { overlap, skipped }),
-    };
+    return record === null ? [] : toSchedule(entry.key.slice(keys.repeat.length), record);
   });
+}
+
+function toSchedule(name: string, record: ScheduleRecord): Schedule {
+  const { timing, rules, data, nextAt, lastAt, skipped = 0 } = record;
+  const { group, overlap = record.checksPrevious && "wait" } = rules ?? {};
+  const jobName = nameOf(rules ?? {});
+  return {
+    name,
+    ...(jobName === undefined ? {} : { jobName }),
+    data,
+    ...timing,
+    nextAt,
+    ...(lastAt === undefined ? {} : { lastAt }),
+    ...(group === undefined ? {} : { group }),
+    ...(overlap === undefined ? {} : { overlap, skipped }),
+  };
+}
+
+/** @internal Returns the part of a schedule that its runs do not change. */
+export const definitionOf = (schedule: Schedule): string =>
+  JSON.stringify({ ...schedule, nextAt: undefined, lastAt: undefined, skipped: undefined });
+
+/** How often a schedule is read again if one of its runs has just advanced it. */
+const removalAttemptsMax = 5;
+
+/** @internal Removes a schedule, unless it has been redefined since `shown` was read. */
+export async function removeUnchangedSchedule(
+  root: KeyCalls,
+  keys: QueueKeys,
+  shown: Schedule,
+): Promise<"removed" | "missing" | "changed"> {
+  const { name } = shown;
+  for (let attempt = 0; attempt < removalAttemptsMax; attempt++) {
+    const entry = await root.get(keys.repeat + name);
+    if (entry === null) return "missing";
+    const before = parseSchedule(entry);
+    if (before === null || definitionOf(toSchedule(name, before)) !== definitionOf(shown)) break;
+    const { succeeded } = await root.txn({
+      if: [{ key: entry.key, revision: entry.revision }],
+      do: replaceSteps(keys, name, { before, after: null }),
+    });
+    if (succeeded) return "removed";
+  }
+  return "changed";
 }
 
 /** @internal */

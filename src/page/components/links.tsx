@@ -2,14 +2,16 @@
  * Matrix of the network links between nodes, with one cell per direction. Clicking a cell cuts or
  * restores that link.
  */
+import { linkName } from "../../gateway/control-action.ts";
 import { linkState } from "../model/link-state.ts";
-import { currentSource, perform, view } from "../state.ts";
+import { currentSource, perform, present, view } from "../state.ts";
 import { performWithConfirmation } from "./risky-controls.ts";
 
 export function Links() {
   const { nodes } = view.value;
   const ids = nodes.map(({ id }) => id);
-  const { processes } = currentSource().permissions;
+  const { permissions, simulate } = currentSource();
+  const { processes } = permissions;
   return (
     <section class="panel links" aria-labelledby="links-title">
       <header>
@@ -24,6 +26,9 @@ export function Links() {
         Round-trip time in ms, from row to column; × marks a link that is down, and ? one that was
         not recorded.
         {!processes ? "" : " Click to cut one direction."}
+        {!processes || simulate !== undefined
+          ? ""
+          : " A new cut or isolation replaces the previous one, and a click on a cut link heals all."}
       </p>
       <table style={{ "--nodes": ids.length }}>
         <thead>
@@ -54,6 +59,8 @@ export function Links() {
 function Link({ from, to }: { readonly from: number; readonly to: number }) {
   const { text, about, state } = linkState(currentSource().recording, { from, to }, view.value.at);
   const isCut = state === "cut";
+  // The controls act on the present, even while the cell shows an earlier time.
+  const kind = present.value.cutLinks.has(linkName(from, to)) ? "join" : "cut";
   return (
     <button
       type="button"
@@ -63,7 +70,7 @@ function Link({ from, to }: { readonly from: number; readonly to: number }) {
       disabled={!currentSource().permissions.processes}
       aria-label={`From node ${from} to node ${to}: ${about}`}
       title={`${from} → ${to}: ${about}`}
-      onClick={() => performWithConfirmation({ kind: isCut ? "join" : "cut", from, to })}
+      onClick={() => performWithConfirmation({ kind, from, to })}
     >
       {text}
     </button>

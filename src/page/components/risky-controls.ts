@@ -4,13 +4,26 @@
  */
 import { statusOf } from "../../client/status/cluster-activity.ts";
 import { mostUpToDate } from "../../client/status/cluster-status.ts";
-import { linkName } from "../../gateway/control-action.ts";
+import { linkName, type Premise } from "../../gateway/control-action.ts";
 import { clusterAt, majorityOf } from "../model/cluster-view.ts";
 import { hasQuorum, linkState } from "../model/link-state.ts";
 import { messagesAt } from "../model/recording.ts";
 import { type ClusterSource, type Control, cutsAfter } from "../model/source.ts";
 import { perform, source } from "../state.ts";
 import { askForConfirmation, type Question } from "./confirmation.tsx";
+
+/** Returns the state that a question is based on, which must still hold when the action runs. */
+function premiseOf(cluster: ClusterSource, control: Control): Premise {
+  const now = cluster.now();
+  const { nodes, leader, cutLinks } = clusterAt(cluster.recording, now);
+  const statuses = messagesAt(cluster.recording, now).flatMap((message) => statusOf(message) ?? []);
+  return {
+    leader: control.kind === "kill" && control.node === leader?.id ? leader.id : null,
+    voters: mostUpToDate(statuses)?.members.voters ?? nodes.map(({ id }) => id),
+    halted: cluster.recording.faults.at(-1)?.halted.map(({ node }) => node) ?? [],
+    cutLinks: [...cutLinks],
+  };
+}
 
 /**
  * Returns the confirmation prompt to show before running `control`, or null if no confirmation is
@@ -21,8 +34,7 @@ function confirmationFor(control: Control, cluster: ClusterSource): Question | n
   const now = cluster.now();
   const { nodes, leader } = clusterAt(cluster.recording, now);
   const ids = nodes.map(({ id }) => id);
-  const statuses = messagesAt(cluster.recording, now).flatMap((message) => statusOf(message) ?? []);
-  const voters = mostUpToDate(statuses)?.members.voters ?? ids;
+  const { voters } = premiseOf(cluster, control);
   const stopped = nodes.filter(({ error }) => error !== null).map(({ id }) => id);
   const down = ids.flatMap((from) =>
     ids
@@ -55,7 +67,9 @@ function confirmationFor(control: Control, cluster: ClusterSource): Question | n
 export async function performWithConfirmation(control: Control): Promise<void> {
   const cluster = source.value!;
   const question = cluster.simulate === undefined ? confirmationFor(control, cluster) : null;
-  if (question === null || (await askForConfirmation(question))) await perform(control);
+  if (question === null) return await perform(control);
+  const premise = premiseOf(cluster, control);
+  if (await askForConfirmation(question)) await perform(control, premise);
 }
 
 export function killLeader(): void {

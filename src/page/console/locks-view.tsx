@@ -1,8 +1,9 @@
 /** The "Locks and leases" view, which shows lock holders, waiters and lease expiry times. */
 import { useState } from "preact/hooks";
 import { toBinaryString } from "../../base/bytes.ts";
+import type { Revision } from "../../base/ids.ts";
 import { hasCode } from "../../library/errors.ts";
-import { getOperation, type LeaseId, type ListedLease, noLease } from "../../operations/command.ts";
+import { type LeaseId, type ListedLease, noLease } from "../../operations/command.ts";
 import { askForConfirmation } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, formatSpan, toKey } from "../format.ts";
@@ -23,7 +24,7 @@ import {
 } from "./controls.tsx";
 import { Scope } from "./named-keys-view.tsx";
 import { navigate, route, routeToKey } from "./route.ts";
-import { canWrite, liveCluster, send } from "./store.ts";
+import { canWrite, deleteVersion, liveCluster, send } from "./store.ts";
 
 const kinds = [
   {
@@ -139,21 +140,18 @@ function Lock(props: {
   const { entries, length, isComplete } = lock;
   const name = lock.name.slice(kind.prefix.length);
   const { isBusy, run } = useAction();
-  const release = async (key: string, lease: LeaseId): Promise<void> => {
+  const release = async (key: string, revision: Revision): Promise<void> => {
     const title = (
       <>
         Take <Name name={name} /> from its holder?
       </>
     );
     const text =
-      "This revokes the holder's lease and deletes its keys, and the next waiter takes over immediately. The holder may keep working until it notices; only its fencing token protects against that.";
-    if (await askForConfirmation({ title, text, action: "Revoke its lease" }))
+      "This deletes the holder's entry, and the next waiter takes over immediately. The holder may keep working until it notices; only its fencing token protects against that.";
+    if (await askForConfirmation({ title, text, action: "Release it" }))
       await run(async () => {
-        // After releasing this lock, its holder may still use the lease for others.
-        const entry = expectReply(await send(getOperation(key)), "found", "absent");
-        if (entry.kind === "absent" || entry.lease !== lease)
-          throw new Error("that holder has released it in the meantime");
-        return await revoke(lease);
+        if (await deleteVersion(key, revision)) return "The holder's entry was deleted.";
+        throw new Error("that holder has released or changed its entry in the meantime");
       });
   };
   return (
@@ -181,7 +179,7 @@ function Lock(props: {
               {remainingMs === null ? "no lease" : `lease expires in ${formatSpan(remainingMs)}`}
             </span>
             {(position === 0 || hasSeveralHolders) && lease !== noLease && canWrite(key) ? (
-              <button type="button" disabled={isBusy} onClick={() => release(key, lease)}>
+              <button type="button" disabled={isBusy} onClick={() => release(key, revision)}>
                 Release
               </button>
             ) : null}

@@ -7,7 +7,7 @@ import { type FeedMessage, statusOf } from "../../client/status/cluster-activity
 import type { ClientTarget } from "../../connection/client.ts";
 import { ClusterObserver } from "../../connection/cluster-observer.ts";
 import { withinRights } from "../../connection/visible-keys.ts";
-import type { FeedLine } from "../../gateway/control-action.ts";
+import type { FeedLine, Premise } from "../../gateway/control-action.ts";
 import type { Requests } from "../../library/calls.ts";
 import { BoatError, hasCode } from "../../library/errors.ts";
 import { putOperation, type ReadOperation, type Reply } from "../../operations/command.ts";
@@ -192,8 +192,9 @@ export class LiveCluster implements ClusterSource {
     }
   }
 
-  readonly control = async (control: Control): Promise<string | null> => {
-    this.notes.push(noteOf(this.now(), control, this.clusterFlags));
+  readonly control = async (control: Control, premise?: Premise): Promise<string | null> => {
+    const note = noteOf(this.now(), control, this.clusterFlags);
+    this.notes.push(note);
     if (control.kind === "put" || control.kind === "delete") {
       const key = toKey(control.key);
       const operation =
@@ -209,10 +210,13 @@ export class LiveCluster implements ClusterSource {
     const response = await fetchWithKey("control", {
       method: "POST",
       key: this.#key,
-      body: JSON.stringify(toAction(control)),
+      body: JSON.stringify({ ...toAction(control), premise }),
     }).catch(() => null);
     if (response === null) return "the server is not responding";
-    return response.ok ? null : errorOf(response);
+    if (response.ok) return null;
+    // The timeline must not show a fault that was never injected.
+    if (premise !== undefined) this.notes.splice(this.notes.indexOf(note), 1);
+    return errorOf(response);
   };
 
   readonly read = (operation: ReadOperation, signal: AbortSignal): Promise<Reply> =>

@@ -4,7 +4,7 @@
  */
 import { completeCommand, shellQuote } from "../../base/data-flag.ts";
 import { formatDuration } from "../../base/duration.ts";
-import { linkName } from "../../gateway/control-action.ts";
+import { linkName, type Premise } from "../../gateway/control-action.ts";
 import type { ReadOperation, Reply } from "../../operations/command.ts";
 import type { Recording } from "./recording.ts";
 
@@ -64,8 +64,11 @@ export type ClusterSource = {
   readonly notes: readonly Note[];
   /** True if the last read was served without a leader, so its result may be stale. */
   readonly isStale?: boolean;
-  /** Performs a user action. Resolves to an error message, or to null on success. */
-  readonly control: (control: Control) => Promise<string | null>;
+  /**
+   * Performs a user action. Resolves to an error message, or to null on success. With a `premise`,
+   * the action fails if the cluster's state is different.
+   */
+  readonly control: (control: Control, premise?: Premise) => Promise<string | null>;
   /** Performs a read operation. Throws if no node can serve it. */
   readonly read: (operation: ReadOperation, signal: AbortSignal) => Promise<Reply>;
   /** Returns a link that opens the web UI at time `at`. */

@@ -322,7 +322,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await page.getByText(`holds it with token ${lock.token}`).waitFor();
     await page.getByText("waiting, position 1").waitFor();
     await button(page, "Release").click();
-    await button(page, "Revoke its lease").click();
+    await button(page, "Release it").click();
     await waiting;
     await link("Queues").click();
     await link("1 failed").click();
@@ -545,7 +545,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await page.getByText("Discard 2 failed jobs?").waitFor();
     await addFailed("mail", ["c"]);
     await answer("Discard");
-    await page.getByText("2 jobs discarded.").waitFor();
+    await page.getByText(/^2 jobs discarded; left alone 1 job/).waitFor();
     await link("c").and(page.locator("li:only-child a")).waitFor();
     await button(page, "Discard").click();
     await queue.discard("c");
@@ -686,8 +686,8 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await show("#view=locks");
     await button(page, "Release").nth(1).waitFor();
     await button(page, "Release").nth(1).click();
-    await answer("Revoke its lease");
-    await page.getByText(/^Revoked lease/).waitFor();
+    await answer("Release it");
+    await page.getByText("The holder's entry was deleted.").waitFor();
     await boat.delete({ prefix: "semaphore/" });
     await holders;
   });

@@ -102,8 +102,8 @@ test("an add-only batch is split in half repeatedly until the existing key is is
   function reply({ key, success, compare, condition }) {
     if (key !== undefined)
       return key === "b" && condition.kind === "absent" ? { kind: "condition-failed" } : null;
-    const operands = success.map(({ key }) => ({ kind: "exists", keys: key }));
-    expect(compare).toEqual({ kind: "not", operand: { kind: "or", operands } });
+    const operands = success.map(({ key }) => ({ keys: key, field: "revision", operand: 0 }));
+    expect(compare).toMatchObject({ kind: "and", operands });
     return { kind: "transacted", revision: 1, branch: success[1].key === "b" ? "else" : "then" };
   }
   const destination = destinationOf({ reply });

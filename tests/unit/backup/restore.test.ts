@@ -158,16 +158,6 @@ test("a dry run shows the differences except for lock keys, even while another r
   expect(shown).toEqual(["added a", "changed b", "deleted c"]);
 });
 
-test("a restore of a prefix asks again if more keys are affected after the answer", async () => {
-  const current = [version("a/1")];
-  const asked = [];
-  const confirm = async ({ deleted }) => {
-    if (asked.push(deleted.count) === 1) current.push(version("a/2"));
-  };
-  const { result } = await restore({ saved: [version("a/0")], current }, { prefix: "a/", confirm });
-  expect([asked, result.counts]).toEqual([[1, 2], counts(1, 0, 2, 0)]);
-});
-
 test("a changed key is deleted if its saved TTL has expired", async () => {
   const saved = [version("a", "old", { lease: 4, expiresAt: 5000 })];
   expect(await restore({ saved, current: [version("a")] }, overwrites)).toMatchObject({

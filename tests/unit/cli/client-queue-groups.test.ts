@@ -214,35 +214,6 @@ test.each([
   expect(confirm.mock.lastCall[0]).toBe(`Delete ${what}?`);
 });
 
-test("a job that is added while the question is open is not deleted", async () => {
-  const { queue, run } = await flood();
-  using _terminal = spyOn(questions, "canAsk").mockReturnValue(true);
-  using _confirm = spyOn(questions, "confirm").mockImplementation(async () => {
-    await queue.add(0, { id: "late", group: "acme" });
-    return true;
-  });
-  expect((await run("cancel hooks --group acme")).stdout).toBe("ok  3 jobs cancelled\n");
-  expect(await queue.get("late")).toMatchObject({ state: "waiting" });
-});
-
-test("if a delayed job becomes due while the question is open, the command asks again", async () => {
-  const { queue, run } = await flood();
-  await queue.add(0, { id: "due", delayMs: 5000 });
-  using _terminal = spyOn(questions, "canAsk").mockReturnValue(true);
-  using confirm = spyOn(questions, "confirm")
-    .mockImplementationOnce(async () => {
-      await t.cluster.advance(6000);
-      return true;
-    })
-    .mockResolvedValueOnce(false);
-  expect((await run("cancel hooks --state waiting")).exit).toBe(1);
-  expect(confirm.mock.calls.map(([question]) => question)).toEqual([
-    'Delete 4 waiting jobs in queue "hooks"?',
-    'Delete 5 waiting jobs in queue "hooks"?',
-  ]);
-  expect((await queue.counts()).waiting).toBe(5);
-});
-
 test("retry and discard respect --group, and `discard --all` needs a confirmation", async () => {
   const { queue, run } = await flood();
   const worker = await queue.work(() => Promise.reject(new PermanentError()), { onError() {} });

@@ -152,22 +152,56 @@ test("--prefix names the keys that it would change or delete, and needs --overwr
   expect(stdout).toContain("9 added, 1 changed, 1 deleted, 0 unchanged");
 });
 
-test("a prefix restore that has to ask again says why, and how to get past the question", async () => {
+const changesOfPrefix = {
+  "adds a key while another goes away": (cluster: FakeCluster) => {
+    cluster.remove("k1000x");
+    cluster.write("k1000y", "other");
+    return "k1000y";
+  },
+  "rewrites a key that would be deleted": (cluster) => cluster.write("k1000x", "other") ?? "k1000x",
+  "rewrites a key that would be changed": (cluster) => cluster.write("k1001", "other") ?? "k1001",
+  "creates a key that would be added": (cluster) => cluster.write("k1003", "other") ?? "k1003",
+  "rewrites a key that was as saved": (cluster) => cluster.write("k1002", "other") ?? "k1002",
+  "deletes a key that was as saved": (cluster) => cluster.remove("k1002") ?? "k1002",
+  "deletes a key that would be changed": (cluster) => cluster.remove("k1001") ?? "k1001",
+};
+
+test.each(
+  Object.keys(changesOfPrefix).flatMap((change) => [
+    [change, "during the question"],
+    [change, "just before the write"],
+  ]),
+)("a confirmed restore skips the key if a client %s %s", async (change, when) => {
+  const cluster = clusterInUse();
+  cluster.write("k1002", "saved");
+  let key: string | undefined;
+  let before: unknown;
+  const act = () => {
+    key = changesOfPrefix[change](cluster);
+    before = cluster.store.keys.get(key!)?.revision;
+  };
+  const submit = cluster.submit.bind(cluster);
+  using _terminal = spyOn(questions, "canAsk").mockReturnValue(true);
+  using asked = spyOn(questions, "confirm").mockImplementation(async () => {
+    if (when === "during the question") act();
+    cluster.submit = (request, done) => {
+      if (key === undefined && ["txn", "put", "delete"].includes(request.operation.kind)) act();
+      submit(request, done);
+    };
+    return true;
+  });
+  const { exit, stderr } = await restore(cluster, "--prefix", "k100");
+  expect([asked.mock.calls.length, cluster.store.keys.get(key!)?.revision]).toEqual([1, before]);
+  expect(keysWith(cluster, "saved")).toEqual(keys.slice(0, 10).filter((one) => one !== key));
+  expect([exit, stderr]).toEqual([1, expect.stringMatching(`skipped 1 key \\("?${key}`)]);
+});
+
+test("a confirmed restore of keys that have not changed succeeds", async () => {
   const cluster = clusterInUse();
   using _terminal = spyOn(questions, "canAsk").mockReturnValue(true);
-  using _confirm = spyOn(questions, "confirm")
-    .mockImplementationOnce(async () => {
-      cluster.write("k1000y", "new");
-      return true;
-    })
-    .mockResolvedValueOnce(true);
-  const { exit, stderr } = await restore(cluster, "--prefix", "k1000");
-  expect(exit).toBe(0);
-  expect(stderr.trim().split("\n")).toEqual([
-    expect.stringContaining("would delete 1 key"),
-    expect.stringMatching(/still writing .* --overwrite/),
-    expect.stringContaining("would delete 2 keys"),
-  ]);
+  using _confirm = spyOn(questions, "confirm").mockResolvedValue(true);
+  const { exit, stdout } = await restore(cluster, "--prefix", "k1");
+  expect([exit, stdout]).toEqual([0, expect.stringContaining("599 added, 1 changed, 1 deleted")]);
 });
 
 test("a prefix restore that did not have to ask spares the keys that clients write meanwhile", async () => {

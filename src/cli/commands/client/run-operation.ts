@@ -3,14 +3,16 @@
  * typed at the interactive prompt (see cli/repl/).
  */
 
+import type { Revision } from "../../../base/ids.ts";
 import type { RequestId } from "../../../client/request.ts";
-import type { Reply } from "../../../operations/command.ts";
+import type { Operation, Reply } from "../../../operations/command.ts";
 import type { CommandContext } from "../../command.ts";
 import { Interrupted } from "../../signals.ts";
 import type { Committed, OperationRequest } from "./context.ts";
 import { type ClientFlags, type OperationScope, withConnection } from "./context.ts";
 import { sendDespiteRestore } from "./during-restore.ts";
-import { checkRenewable, confirmOpenRange } from "./operation-checks.ts";
+import { checkCanConfirm, confirmOpenRange, sendIfUnchanged } from "./open-range.ts";
+import { checkRenewable } from "./operation-checks.ts";
 import { printReply } from "./print-results.ts";
 import { nameOf, replyError, requestError } from "./request-errors.ts";
 
@@ -23,7 +25,7 @@ export async function runOperation(
 ): Promise<void> {
   const { "request-id": retryOf = null } = args;
   const { operation } = options;
-  await confirmOpenRange(context, operation);
+  await checkCanConfirm(context, operation);
   return withConnection({ args, context }, async (scope) => {
     // A retry must report the outcome of the first attempt, which has passed the check.
     if (operation.kind === "lease-keep-alive" && retryOf === null)
@@ -33,11 +35,26 @@ export async function runOperation(
           (await executeExpecting(scope, { operation: lookup }, "leases-listed")).reply,
       );
     const request = { ...options, retryOf };
-    const result = await execute(scope, request);
+    const covered = await confirmDeletion(scope, operation);
+    const send = (sent: Operation) => execute(scope, { ...request, operation: sent });
+    const result = await (covered === null
+      ? send(operation)
+      : sendIfUnchanged(send, operation, covered));
     if (!(await printReply(scope, request, result)))
       throw replyError({ ...request, ...scope }, result.requestId ?? retryOf, result.reply);
   });
 }
+
+/** Asks if the operation needs a question, and returns the revision that the answer covers. */
+export const confirmDeletion = (
+  scope: OperationScope,
+  operation: Operation,
+): Promise<Revision | null> =>
+  confirmOpenRange(
+    scope.context,
+    operation,
+    async (read) => (await executeExpecting(scope, { operation: read }, "listed")).reply.revision,
+  );
 
 /**
  * Sends the request and waits for the reply. Throws an `OperatorError` if the request was rejected

@@ -46,9 +46,9 @@ import { command } from "../../command.ts";
 import { yesArg } from "../../confirm.ts";
 import { pluralize, quoteKey, roundMs } from "../../output/format-values.ts";
 import { clientArgs, type OperationScope, stdinOf, withConnection, writeArgs } from "./context.ts";
-import { confirmOpenRange } from "./operation-checks.ts";
+import { checkCanConfirm, removeQueueIfUnchanged, sendIfUnchanged } from "./open-range.ts";
 import { replyError } from "./request-errors.ts";
-import { execute, executeExpecting, runOperation } from "./run-operation.ts";
+import { confirmDeletion, execute, executeExpecting, runOperation } from "./run-operation.ts";
 
 const keyDescription = "Key of 1 byte to 1.5 MiB";
 
@@ -198,7 +198,7 @@ export const deleteCommand = command({
     const operation = { kind: "delete-range", prefix, from, to } as const;
     if (pickExclusive(call, ["--in-parts", "--request-id"]) !== "--in-parts")
       return runOperation(call, { operation });
-    await confirmOpenRange(call.context, operation);
+    await checkCanConfirm(call.context, operation);
     return withConnection(call, (scope) => deleteLargeRange(scope, { prefix, from, to }));
   },
 });
@@ -207,10 +207,14 @@ const progressKeys = 50_000;
 
 async function deleteLargeRange(scope: OperationScope, range: KeyRange): Promise<void> {
   const { output, messages } = scope.context;
+  const covered = await confirmDeletion(scope, { kind: "delete-range", ...range });
   const startedAt = scope.connection.cluster.client.now;
   let revision = noRevision;
+  const send = (operation: Operation) => execute(scope, { operation });
   const remove = async (operation: Operation): Promise<number | null> => {
-    const { reply, requestId } = await execute(scope, { operation });
+    const { reply, requestId } = await (covered === null
+      ? send(operation)
+      : sendIfUnchanged(send, operation, covered));
     if (reply.kind === "range-too-large") return null;
     if (reply.kind !== "range-deleted") throw replyError({ operation, ...scope }, requestId, reply);
     ({ revision } = reply);
@@ -218,8 +222,8 @@ async function deleteLargeRange(scope: OperationScope, range: KeyRange): Promise
   };
   const list = async (operation: Operation) =>
     (await executeExpecting(scope, { operation }, "listed")).reply;
-  const send = (operation: Operation) => execute(scope, { operation });
   const removeQueue = async function* (queue: string): AsyncGenerator<number, void> {
+    if (covered !== null) return yield await removeQueueIfUnchanged(send, queue, covered);
     for await (const step of removeQueueInSteps(removalRequests({ read: send, send }, {}), queue)) {
       ({ revision } = step);
       yield step.keys;

@@ -178,20 +178,14 @@ async function restore(
   const isDryRun = args["dry-run"] === true;
   const startedAt = performance.now();
   const progress = createProgress(messages);
-  let questionCount = 0;
-  const confirmChanges = async (affected: AffectedKeys): Promise<void> => {
-    if (questionCount++ > 0)
-      await messages.printLine(
-        "clients are still writing under this prefix; stop them, or run the command with --overwrite",
-      );
-    await askToOverwrite(scope.context, affected);
-  };
+  const confirmChanges = (affected: AffectedKeys): Promise<void> =>
+    askToOverwrite(scope.context, affected);
   const printDifference = ({ kind, version }: Difference) =>
     output.print({
       text: () => `${signs[kind]} ${formatKey(version.key)}`,
       json: () => ({ change: kind, key: keyJson(version.key) }),
     });
-  const { revision, timeMs, counts, access, encryption, warnings } = await restoreBackup({
+  const { revision, timeMs, counts, skipped, access, encryption, warnings } = await restoreBackup({
     ...destinationOf(scope, "the restore"),
     target: args.target,
     moment: { ...moment, text: args.at },
@@ -217,9 +211,22 @@ async function restore(
   });
   const time = formatTime(timeMs);
   const ms = roundMs(performance.now() - startedAt);
+  const summary = Object.entries(counts).map(([kind, count]) => `${count} ${kind}`);
+  if (skipped.count > 0)
+    throw new OperatorError({
+      code: "conflict",
+      message: `the restore skipped ${pluralize(skipped.count, "key")} (${skipped.text})`,
+      reason: "clients have written or deleted them since the question",
+      suggestions: [
+        "to restore them too, run the command again",
+        "if clients keep writing, stop them or add --overwrite",
+      ],
+      exitCode: exitCodes.negative,
+      applied: "yes",
+      effect: `the other keys were restored: ${summary.join(", ")}`,
+    });
   await output.print({
     text: () => {
-      const summary = Object.entries(counts).map(([kind, count]) => `${count} ${kind}`);
       const result = isDryRun ? "dry run" : output.colors.green("ok");
       const auth = access?.isAuthEnabled ? "; etcd authentication is enabled" : "";
       const also = access === null ? "" : `\nwith ${formatAccess(access)}${auth}`;

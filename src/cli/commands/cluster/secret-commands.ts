@@ -134,6 +134,7 @@ export const rotateSecretCommand = command({
         const askedAt = performance.now();
         if (!(await confirm("Remove the old secret now?"))) throw keptError();
         rotation.patience.extendBy(performance.now() - askedAt);
+        if (keys !== null) await checkNoOtherKeys(rotation, { newId: id, shown: keys });
       }
       writeSecrets(path, [newest]);
     }
@@ -200,6 +201,27 @@ async function findKeysOfOldSecret(
     if (!(error instanceof OperatorError)) throw error;
     return null;
   }
+}
+
+/**
+ * Throws if removing the old secret would invalidate a named key that the question did not list. The
+ * secret is in a file, so the store cannot decide this.
+ */
+async function checkNoOtherKeys(
+  rotation: Rotation,
+  { newId, shown }: { readonly newId: string | null; readonly shown: readonly string[] },
+): Promise<void> {
+  const others = (await findKeysOfOldSecret(rotation, newId))?.filter(
+    (key) => !shown.includes(key),
+  );
+  if (others?.length === 0) return;
+  throw new OperatorError({
+    ...keptError().details,
+    reason:
+      others === undefined
+        ? "the named keys could not be listed again after the question"
+        : `it would also invalidate named keys that the question did not list: ${others.join(", ")}`,
+  });
 }
 
 const describeRemoval = (names: readonly string[] | null): string =>

@@ -1,11 +1,13 @@
 /**
  * Buttons that retry, discard or cancel all listed jobs, or only jobs older than a given age.
- * An action affects no more jobs than the user has seen, either in the list or in a question.
+ * Each action asks first, and affects only the jobs that its question covered.
  */
 import { useState } from "preact/hooks";
 import { explainDuration, parseDuration } from "../../../base/duration.ts";
-import { changeJobs } from "../../../library/queue/bulk-changes.ts";
-import { confirmChange } from "../../../library/queue/bulk-confirmation.ts";
+import {
+  changeConfirmedJobs,
+  describeConfirmed,
+} from "../../../library/queue/bulk-confirmation.ts";
 import {
   type BulkCall,
   type JobSelector,
@@ -32,17 +34,18 @@ const deletion = {
 const questions: Readonly<Record<BulkCall, Omit<Question, "title">>> = {
   cancel: { ...deletion, action: "Cancel the jobs" },
   discard: { ...deletion, action: "Discard" },
-  retry: { text: "More jobs have failed than the list showed.", action: "Retry the jobs" },
+  retry: {
+    text: "This returns the jobs to the queue, and resets their attempts.",
+    action: "Retry the jobs",
+  },
 };
 
 export function BulkActions(props: {
   readonly queue: string;
   readonly state: JobState;
   readonly group: string | undefined;
-  /** The number of jobs that the list shows for this state. */
-  readonly shownCount: number;
 }) {
-  const { queue, state, group, shownCount } = props;
+  const { queue, state, group } = props;
   const [age, setAge] = useState("");
   const { isBusy, run } = useAction();
   const olderThanMs = age.trim() === "" ? undefined : parseDuration(age.trim());
@@ -55,21 +58,20 @@ export function BulkActions(props: {
         ...(group === undefined ? {} : { group }),
         ...(typeof olderThanMs === "number" ? { olderThanMs } : {}),
       };
-      const change = await confirmChange(
+      const done = doneTexts[call];
+      const result = await changeConfirmedJobs(
         root,
         keys,
         { call, selector },
         {
-          acceptedCount: call === "retry" ? shownCount : 0,
           ask: (jobs) =>
             requireConfirmation({ title: `${upperFirst(call)} ${jobs}?`, ...questions[call] }),
           nowMs: () => performance.now(),
+          onProgress: (count) => report(`${formatCount(count, "job")} ${done} so far …`),
         },
       );
-      if (change === null) throw new Error("no jobs match");
-      const describe = (count: number): string => `${formatCount(count, "job")} ${doneTexts[call]}`;
-      const onProgress = (count: number): void => report(`${describe(count)} so far …`);
-      return `${describe(await changeJobs(root, keys, change, { onProgress }))}.`;
+      if (result.asked === 0) throw new Error("no jobs match");
+      return `${describeConfirmed(result, done)}.`;
     });
   const calls = (["retry", "discard", "cancel"] as const).filter((call) =>
     selectableStates[call].includes(state),

@@ -4,7 +4,7 @@
  */
 import { useState } from "preact/hooks";
 import { resolveFailedJob } from "../../../library/queue/failed-jobs.ts";
-import { cancelJob, rescheduleJob } from "../../../library/queue/job-changes.ts";
+import { cancelJob, type LocatedJob, rescheduleJob } from "../../../library/queue/job-changes.ts";
 import { listJobs } from "../../../library/queue/job-list.ts";
 import { failedJob, getJob } from "../../../library/queue/job-lookup.ts";
 import {
@@ -12,8 +12,9 @@ import {
   type JobInfo,
   type JobState,
   jobStates,
+  type StoredJob,
 } from "../../../library/queue/job-types.ts";
-import { type JobRecord, keysOfQueue } from "../../../library/queue/jobs.ts";
+import { type JobRecord, keysOfQueue, type QueueKeys } from "../../../library/queue/jobs.ts";
 import type { QueueSummary } from "../../../library/queue/queue-admin.ts";
 import { readGroup } from "../../../library/queue/queue-groups.ts";
 import { askForConfirmation } from "../../components/confirmation.tsx";
@@ -156,13 +157,7 @@ export function Jobs({
           />
         </form>
         {id === "" && canChange(queue) && shownCount > 0 ? (
-          <BulkActions
-            key={`${state} ${group}`}
-            queue={queue}
-            state={state}
-            group={group}
-            shownCount={shownCount}
-          />
+          <BulkActions key={`${state} ${group}`} queue={queue} state={state} group={group} />
         ) : null}
       </header>
       <ReadingState loaded={{ ...loaded, value: jobs }} />
@@ -209,6 +204,16 @@ const isRecordOf =
   ({ addedAt, data }: JobRecord): boolean =>
     addedAt === shown.times.addedAt && JSON.stringify(data) === JSON.stringify(shown.data);
 
+/** Returns whether an unfinished job is still in the run, or the wait, in which it was shown. */
+const isAsShown =
+  (keys: QueueKeys, shown: JobInfo) =>
+  ({ place, entry, record }: LocatedJob): boolean => {
+    if (!isRecordOf(shown)(record)) return false;
+    const { attempts, times } = describeJob(keys, { place, entry, record } as StoredJob, null);
+    const isSameRun = attempts === shown.attempts && times.startedAt === shown.times.startedAt;
+    return isSameRun && (place === "running") === (shown.state === "running");
+  };
+
 function useJobActions(queue: string, onDraft: (draft: Draft) => void) {
   const keys = keysOfQueue(queue);
   const { isBusy, run } = useAction();
@@ -242,16 +247,22 @@ function useJobActions(queue: string, onDraft: (draft: Draft) => void) {
   };
   const cancel = async (job: JobInfo): Promise<void> => {
     const text =
-      "This deletes the job. If it is running, its handler's signal is aborted and its writes are not committed.";
+      job.state === "running"
+        ? "This deletes the job. Its handler's signal is aborted, and its writes are not committed."
+        : "This deletes the job and its data.";
     const buttons = { action: "Cancel the job", dismissal: "Keep the job" };
     if (await askForConfirmation({ title: titleOf("Cancel", job.id), text, ...buttons }))
-      await change("The job was cancelled.", () =>
-        cancelJob(writingCalls(), keys, job.id, {}, isRecordOf(job)),
-      );
+      await change("The job was cancelled.", async () => {
+        const calls = writingCalls();
+        // Becoming due does not write the job, so only its state shows that.
+        const current = await getJob(calls, keys, job.id, {});
+        if (current?.state !== job.state) return false;
+        return await cancelJob(calls, keys, job.id, {}, isAsShown(keys, job));
+      });
   };
   const start = (job: JobInfo) =>
     change("The job is due now.", () =>
-      rescheduleJob(writingCalls(), keys, job.id, { delayMs: 0 }, isRecordOf(job)),
+      rescheduleJob(writingCalls(), keys, job.id, { delayMs: 0 }, isAsShown(keys, job)),
     );
   const openForm = (kind: "copy" | "correction", id: string): Promise<void> =>
     run(async () => {

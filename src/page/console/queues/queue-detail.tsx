@@ -5,15 +5,22 @@
 
 import { useRef, useState } from "preact/hooks";
 import { formatDuration } from "../../../base/duration.ts";
-import { removeQueue } from "../../../library/queue/bulk-changes.ts";
+import {
+  describeConfirmed,
+  removeConfirmedQueue,
+} from "../../../library/queue/bulk-confirmation.ts";
 import { jobStates } from "../../../library/queue/job-types.ts";
 import { keysOfQueue } from "../../../library/queue/jobs.ts";
 import { runSchedule } from "../../../library/queue/manual-jobs.ts";
 import type { PauseState } from "../../../library/queue/pauses.ts";
-import { summarizeQueue } from "../../../library/queue/queue-admin.ts";
 import { queueExists } from "../../../library/queue/queue-names.ts";
 import { describeOverlap } from "../../../library/queue/queue-texts.ts";
-import { listSchedules, removeSchedule, type Schedule } from "../../../library/queue/schedules.ts";
+import {
+  definitionOf,
+  listSchedules,
+  removeUnchangedSchedule,
+  type Schedule,
+} from "../../../library/queue/schedules.ts";
 import { systemRandom } from "../../../platform/system.ts";
 import { Chart } from "../../components/charts.tsx";
 import { askForConfirmation } from "../../components/confirmation.tsx";
@@ -82,34 +89,24 @@ export function QueueDetail({ name }: { readonly name: string }) {
     });
   const remove = () =>
     run(async () => {
-      const calls = writingCalls();
-      const keys = keysOfQueue(name);
-      // Fetch fresh counts for the confirmation, because the ones on screen can be several seconds
-      // old.
-      const countJobs = async (): Promise<number> => {
-        const counts = await summarizeQueue(calls, keys, {});
-        return jobStates.reduce((sum, state) => sum + counts[state], 0);
-      };
-      const jobs = await countJobs();
-      const title = (
-        <>
-          Remove queue <Name name={toKey(name)} /> with {formatCount(jobs, "job")}?
-        </>
-      );
-      const text =
-        "This deletes its jobs, schedules, limits and pauses. If an application adds a job afterwards, a new queue is created.";
-      await requireConfirmation({ title, text, action: "Remove the queue" });
-      const jobsNow = await countJobs();
-      if (jobsNow > jobs)
-        await requireConfirmation({
-          title: `The queue now has ${formatCount(jobsNow, "job")}. Remove it anyway?`,
-          text: "An application is still adding jobs. The jobs that it adds until the queue is removed are deleted too.",
-          action: "Remove it with all jobs",
-        });
-      const onProgress = (count: number): void =>
-        report(`${formatCount(count, "job")} deleted so far …`);
-      const count = await removeQueue(calls.root, keys, { onProgress });
-      return `Removed the queue and ${formatCount(count, "job")}.`;
+      const result = await removeConfirmedQueue(writingCalls().root, keysOfQueue(name), {
+        ask: (jobs) =>
+          requireConfirmation({
+            title: (
+              <>
+                Remove queue <Name name={toKey(name)} /> with {jobs}?
+              </>
+            ),
+            text: "This deletes its jobs, schedules, limits and pauses. If an application adds or changes a job before you answer, that job and the queue are kept.",
+            action: "Remove the queue",
+          }),
+        nowMs: () => performance.now(),
+        onProgress: (count) => report(`${formatCount(count, "job")} deleted so far …`),
+      });
+      if (result.isRemoved) return `Removed the queue and ${formatCount(result.changed, "job")}.`;
+      const kept = "The queue was not removed, because it changed after the question.";
+      report(`${kept} ${describeConfirmed(result, "deleted")}.`, { isError: true });
+      return null;
     });
   const samples = countHistory().of(name);
   return (
@@ -207,9 +204,8 @@ function Overlap({ schedule }: { readonly schedule: Schedule }) {
 
 const schedulesMax = 10;
 
-/** Returns the part of a schedule that its runs do not change. */
-const definitionOf = (schedule: Schedule): string =>
-  JSON.stringify({ ...schedule, nextAt: undefined, lastAt: undefined, skipped: undefined });
+const scheduleChangedError = (): Error =>
+  new Error("the schedule has just changed, and the new one is now shown");
 
 function Schedules({ queue }: { readonly queue: string }) {
   const keys = keysOfQueue(queue);
@@ -223,7 +219,7 @@ function Schedules({ queue }: { readonly queue: string }) {
   const checkUnchanged = async (shown: Schedule): Promise<void> => {
     const [current] = await listSchedules(writingCalls(), keys, {}, { from: shown.name, limit: 1 });
     if (current?.name === shown.name && definitionOf(current) !== definitionOf(shown))
-      throw new Error("the schedule has just changed, and the new one is now shown");
+      throw scheduleChangedError();
   };
   const start = (schedule: Schedule): Promise<void> =>
     run(async () => {
@@ -244,8 +240,9 @@ function Schedules({ queue }: { readonly queue: string }) {
     const text = "It will add no more jobs until an application calls repeat with this name again.";
     if (!(await askForConfirmation({ title, text, action: "Remove the schedule" }))) return;
     await run(async () => {
-      await checkUnchanged(schedule);
-      return (await removeSchedule(writingCalls(), keys, name, {}))
+      const outcome = await removeUnchangedSchedule(writingCalls().root, keys, schedule);
+      if (outcome === "changed") throw scheduleChangedError();
+      return outcome === "removed"
         ? "The schedule was removed."
         : "The schedule had already been removed.";
     });

@@ -1,0 +1,41 @@
+/** Sends the transactions for confirmed changes to a queue, which the public `txn` cannot express. */
+import { sweepOperation } from "../connection/queue-removal.ts";
+import type { SweepStep, SweptReply } from "../operations/queues/queue-operations.ts";
+import { withStack } from "./call-stack.ts";
+import type { Requests } from "./calls.ts";
+import { replyError } from "./errors.ts";
+import {
+  type AnyTxnStep,
+  encodeTransaction,
+  type Transaction,
+  type TxnCondition,
+} from "./transaction.ts";
+
+/** @internal Runs the step only if the conditions hold. Returns null otherwise. */
+export async function sweepQueueIf(
+  calls: Requests,
+  conditions: readonly TxnCondition[],
+  step: SweepStep,
+): Promise<SweptReply | null> {
+  const { compare } = encodeTransaction({ if: conditions, do: [] });
+  const operation = { ...sweepOperation(step), compare };
+  const { reply } = await withStack(calls.send(operation, {}));
+  if (reply.kind !== "transacted") throw replyError(reply, operation);
+  const [result] = reply.replies;
+  return result?.kind === "swept" ? result : null;
+}
+
+/** @internal Runs independent transactions in one commit, and returns how many succeeded. */
+export async function transactEach(
+  calls: Requests,
+  transactions: readonly Transaction<AnyTxnStep>[],
+): Promise<number> {
+  if (transactions.length === 0) return 0;
+  const operation = {
+    ...encodeTransaction({ do: [] }),
+    success: transactions.map(encodeTransaction),
+  };
+  const { reply } = await withStack(calls.send(operation, {}));
+  if (reply.kind !== "transacted") throw replyError(reply, operation);
+  return reply.replies.filter((one) => one.kind === "transacted" && one.branch === "then").length;
+}
