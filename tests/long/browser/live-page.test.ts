@@ -95,6 +95,50 @@ describe.skipIf(lacksChromium())("the web UI of a real cluster", () => {
     for (const opened of [page, linked]) await opened.close();
   });
 
+  test("a question about a fault is void once the faults or the leader have changed", async () => {
+    const page = await openAsOperator();
+    const isVoid = (reason: RegExp) => page.getByText(reason).waitFor();
+    await headline(page, healthy);
+    const leader = await cluster.leader();
+    const [follower, other] = [1, 2, 3].filter((id) => id !== leader);
+    await button(page, "Kill the leader").click();
+    await cluster.runClusterCommand("pause", `${follower}`);
+    await button(page, "Kill it").click();
+    await isVoid(/changed since the question: a node has been stopped/);
+
+    await button(page, `Resume node ${follower}`).waitFor();
+    await button(page, `Isolate node ${other}`).click();
+    await cluster.runClusterCommand("partition", `${follower}`);
+    await button(page, "Break the quorum").click();
+    await isVoid(/changed since the question: a link has been cut/);
+    await cluster.runClusterCommand("heal");
+    await cluster.runClusterCommand("resume", `${follower}`);
+
+    await headline(page, new RegExp(`^Node ${await cluster.leader()} is the leader, and nodes`));
+    await button(page, "Kill the leader").click();
+    await cluster.runClusterCommand("transfer", `${other}`);
+    await button(page, "Kill it").click();
+    await isVoid(new RegExp(`changed since the question: node ${other} leads now`));
+    await cluster.completeStatus();
+    // The browser logs each rejected request.
+    expect(browser.problems.splice(0)).toEqual(Array(3).fill(expect.stringContaining("409")));
+    await page.close();
+  });
+
+  test("a click on a link acts on the present, even while an earlier time is shown", async () => {
+    await cluster.runClusterCommand("partition", "1/2", "--one-way");
+    const at = Date.now();
+    await cluster.runClusterCommand("partition", "2/3", "--one-way");
+    const page = await openAsOperator();
+    await button(page, "From node 2 to node 3: cut").waitFor();
+    await page.goto(`${address}#at=${at}`);
+    await button(page, "From node 1 to node 2: cut").click();
+    await page.locator(".command", { hasText: "cluster partition 1/2 --one-way" }).waitFor();
+    await cluster.runClusterCommand("heal");
+    await headline(page, healthy);
+    await page.close();
+  });
+
   test("lets an operator inject faults into the cluster", async () => {
     await step(
       "a leader is killed with a click, and the web UI explains the election",
@@ -126,6 +170,7 @@ describe.skipIf(lacksChromium())("the web UI of a real cluster", () => {
         await page.locator(".command", { hasText: `rusty-boat cluster stop ${leader}` }).waitFor();
         await page
           .locator(".cluster-events li", { hasText: `Node ${leader} transferred its leadership.` })
+          .first()
           .waitFor();
         await button(page, `Start node ${leader}`).click();
         await headline(page, /^Node \d is the leader, and nodes \d and \d follow\.$/);
