@@ -17,7 +17,10 @@ import { hasNoNamespace, keyv6Separator, withMark, withoutMark } from "./keyv/na
 import { checkPrefixInCache, checkRedisOptions, type Refusals } from "./options.ts";
 
 const refusals: Refusals = {
-  namespace: { advice: "pass `namespace` to `new Keyv`", unless: [""] },
+  namespace: {
+    advice: "pass `namespace` to `new Keyv`, or remove it to keep using what is already stored",
+    unless: [""],
+  },
   namespaceSeparator: {
     advice: "in Keyv 6, set `keyv.store.namespaceSeparator`",
     unless: [keyv6Separator],

@@ -66,7 +66,7 @@ const byName: Decisions = {
   boat: orOmit("to open another connection"),
 
   // Credentials
-  secret: defaultCredentials,
+  secret: { ...defaultCredentials, unless: "secretFile" },
   secretFile: { ...defaultCredentials, unless: "secret" },
   quotaBytes: orOmit("for a named key without a quota"),
   ...each("backupKey backupKeyFile backupRecipients", "refused-without-key"),

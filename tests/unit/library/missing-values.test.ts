@@ -4,6 +4,7 @@
  * argument that `calls` does not try.
  */
 import { afterAll, expect, test } from "bun:test";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { moveQueue } from "../../../src/adapters/bullmq.ts";
 import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";
@@ -257,6 +258,9 @@ test("an option may be undefined if another one takes its place", async () => {
   await boat.watch({ key: undefined, prefix: "k/" }).return();
   const secret = await boat.createKey(unique(), { read: "" });
   await dispose(connect({ nodes: address, secret, secretFile: undefined }));
+  const secretFile = join(folder, "named.key");
+  writeFileSync(secretFile, secret, { mode: 0o600 });
+  await dispose(connect({ nodes: address, secret: undefined, secretFile }));
   const start = (options) => outcomeOf(open, { data: folder, ...options });
   expect(await start({ peers: undefined, join: "a:1" })).toEndWith("`join` needs `id`");
   expect(await start({ peers: "1=a:1", join: undefined })).toEndWith("`peers` needs `id`");
