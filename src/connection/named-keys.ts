@@ -169,6 +169,12 @@ export async function revokeNamedKey(send: SendAccess, name: string): Promise<bo
   return expect(reply, "changed", "missing").kind === "changed";
 }
 
+/** Like `revokeNamedKey`, but leaves a newer key with the same name alone. */
+export async function revokeNamedKeyById(send: SendAccess, id: string): Promise<boolean> {
+  const reply = await send({ kind: "access", change: { kind: "revoke-key-by-id", id } });
+  return expect(reply, "changed", "missing").kind === "changed";
+}
+
 /**
  * Derives a child key and returns the key as text. Returns null if the grants are too large to
  * encode. `parents` holds the parent named key, with one entry per cluster secret.

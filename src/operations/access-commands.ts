@@ -121,6 +121,10 @@ export const accessChangeSchema = union({
    */
   "set-key-quota": [4, { name, quotaBytes }],
   /**
+   * Like "revoke-key", but cannot hit a newer key with the same name. Requires feature level 11.
+   */
+  "revoke-key-by-id": [5, { id: keyId }],
+  /**
    * Changes etcd users and roles. Operators and users with the "root" role may send this change.
    */
   users: [20, { change: userChangeSchema }],

@@ -245,7 +245,15 @@ export type Operation =
   /** Creates a lease. If `lease` is 0, the store chooses the ID. */
   | ({ readonly kind: "lease-grant"; readonly ttlMs: number; readonly lease: LeaseId } & LeaseTag)
   /** Revokes the lease and deletes its keys. */
-  | { readonly kind: "lease-revoke"; readonly lease: LeaseId }
+  | {
+      readonly kind: "lease-revoke";
+      readonly lease: LeaseId;
+      /**
+       * Makes the operation fail if one of the lease's keys was written after this revision.
+       * Requires feature level 11.
+       */
+      readonly untilRevision?: Revision | undefined;
+    }
   /** Renews the lease by restarting its TTL. */
   | { readonly kind: "lease-keep-alive"; readonly lease: LeaseId }
   /** Renews the listed leases, skipping any that do not exist. The IDs may be in any order. */

@@ -167,7 +167,7 @@ const operationFields = {
   txn: [9, { compare, success: txnOperations, failure: txnOperations, isUnbounded }],
   compact: [10, { revision }],
   "lease-grant": [11, { ttlMs, lease, leaseTag }],
-  "lease-revoke": [12, { lease }],
+  "lease-revoke": [12, { lease, untilRevision: optional(revision) }],
   "lease-keep-alive": [13, { lease }],
   leases: [14, { after: lease, limit: uint }],
   // The following operations require feature level 2 (operations/levels.ts).

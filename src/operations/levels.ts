@@ -36,6 +36,7 @@
  *    (counter-keys.ts), and both they and cache entries go before the data of jobs
  *    (caches/eviction.ts). The rate limits' share counts TTLs, and applies to named keys too.
  *    "cache-check", and `unwrittenSince` in a put's condition (caches/write-log.ts).
+ * 11. `untilRevision` in "lease-revoke", and "revoke-key-by-id".
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */
@@ -77,6 +78,7 @@ export type LevelTable = {
 export const levelTable: LevelTable = {
   limits: [
     firstLevelLimits,
+    secondLevelLimits,
     secondLevelLimits,
     secondLevelLimits,
     secondLevelLimits,
@@ -154,6 +156,8 @@ function levelOfParts(table: LevelTable, operation: Operation): number {
  * later than the operation itself.
  */
 function levelOfFields(operation: Operation): number {
+  if (operation.kind === "lease-revoke" && operation.untilRevision !== undefined) return 11;
+  if (operation.kind === "access" && operation.change.kind === "revoke-key-by-id") return 11;
   const condition = "condition" in operation ? operation.condition : null;
   if (condition?.kind === "revision" && condition.unwrittenSince !== undefined) return 10;
   if (operation.kind === "restore-end") return operation.parent === undefined ? 3 : 4;

@@ -397,7 +397,12 @@ const syntaxes: Readonly<
     options: { lease: ["lease", lease], tag: ["leaseTag", leaseTag] },
     defaults: { lease: noLease },
   },
-  "lease-revoke": { usage: "(lease-revoke 12)", values: { lease }, options: {}, defaults: {} },
+  "lease-revoke": {
+    usage: "(lease-revoke 12)",
+    values: { lease },
+    options: { until: ["untilRevision", revision] },
+    defaults: {},
+  },
   "lease-keep-alive": {
     usage: "(lease-keep-alive 12)",
     values: { lease },

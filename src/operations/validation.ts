@@ -200,6 +200,7 @@ function validateOtherOperation(
       if (operation.revision > limits.jumpRevisionMax) return "number-out-of-range";
       return validateNumber(operation.revision);
     case "lease-revoke":
+      return validateNumber(operation.lease) ?? validateNumber(operation.untilRevision ?? 0);
     case "lease-keep-alive":
       return validateNumber(operation.lease);
     case "leases-keep-alive":

@@ -68,12 +68,14 @@ class AccessModel {
     this.#requests.add(`${session}-${sequence}`);
     if (operation.kind !== "access") return;
     const { change } = operation;
-    const life = this.validAt(index).find(({ name }) => name === change.name);
+    const life = this.validAt(index).find(
+      (one) => one.name === change.name || one === this.lives.get(change.id),
+    );
     if (change.kind === "create-key" && life === undefined) {
       const times = { createdAt: index, revokedAt: Infinity, revokedTime: Infinity };
       this.lives.set(change.key.id, { name: change.name, prefix: change.grants[0].from, ...times });
       this.counts.created += 1;
-    } else if (change.kind === "revoke-key" && life !== undefined) {
+    } else if (change.kind.startsWith("revoke-key") && life !== undefined) {
       Object.assign(life, { revokedAt: index, revokedTime: this.now() });
       this.counts.revoked += 1;
     }
@@ -170,7 +172,13 @@ class AccessClients implements SimulatedClients {
     const revoked = model.validAt(safety.commitIndex).find((life) => life.name === name);
     const change =
       revoked !== undefined
-        ? { kind: "revoke-key", name }
+        ? pick(random, [
+            { kind: "revoke-key", name },
+            {
+              kind: "revoke-key-by-id",
+              id: [...model.lives].find(([, life]) => life === revoked)![0],
+            },
+          ])
         : { kind: "create-key", name, grants, key: { id, secret, createdAt: 0, expiresAt } };
     this.#submit(this.#operator, { kind: "access", change }, {}, ({ reply }) => {
       this.#later(4, () => this.#manage());

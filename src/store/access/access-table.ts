@@ -140,8 +140,10 @@ export function applyAccessChange(
       if (table.byName.size >= accessLimits.principalsMax) return { kind: "full" };
       table.set(change, index);
       break;
-    case "revoke-key": {
-      const principal = table.byName.get(change.name);
+    case "revoke-key":
+    case "revoke-key-by-id": {
+      const principal =
+        change.kind === "revoke-key" ? table.byName.get(change.name) : table.byKeyId.get(change.id);
       if (principal?.key == null) return { kind: "missing" };
       table.delete(principal);
       break;

@@ -79,6 +79,12 @@ export function applyLeaseCommand(
   }
   if (!hasLease(leases, id)) return { kind: "lease-unknown", lease: id };
   const deleted = [...keysOfLease(leases, id)].sort();
+  const { untilRevision } = operation;
+  const newer =
+    untilRevision === undefined
+      ? undefined
+      : deleted.find((key) => keys.revisionOf(key) > untilRevision);
+  if (newer !== undefined) return { kind: "condition-failed", revision: keys.revisionOf(newer) };
   deleteKeys(store, deleted, revision);
   removeWhenEmpty(store, id);
   return { kind: "lease-revoked", revision: keys.revision, lease: id, keys: deleted.length };

@@ -28,7 +28,7 @@ const basePort = await freePorts();
 /** A release that cannot talk to this one. It leaves its cluster at level 5. */
 const oldRelease = "ea85b51c";
 /** The release of `previousReleaseLevel`. It serves clients below the floor. */
-const previousRelease = "48e16b34";
+const previousRelease = "fa4d823b";
 
 beforeAll(buildExecutable);
 

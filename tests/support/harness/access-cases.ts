@@ -129,7 +129,7 @@ const permitted = {
   "lease-keep-alive": [{ lease }],
   "leases-keep-alive": [{ leases: [lease] }],
   "lease-keys": [{ lease, after: "" }],
-  "lease-revoke": [{ lease }],
+  "lease-revoke": [{ lease }, { lease, untilRevision: 1 }],
   leases: [{ after: 0, limit: 100 }],
   "access-read": [{ query: { kind: "self" } }],
   identity: [{}],

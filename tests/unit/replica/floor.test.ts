@@ -125,7 +125,7 @@ test.each([1, 4, 7])("a majority serves a cluster of level %d while a member is 
   expect(findDueUpgrade([1, 2].map((id) => cluster.status(id)))).toBeNull();
 
   cluster.install(latestLevel, [3]);
-  expect(cluster.levels()).toEqual([9, 9, 9]);
+  expect(cluster.levels()).toEqual([10, 10, 10]);
 });
 
 describe("the raise to the floor is not refused", () => {
@@ -135,7 +135,7 @@ describe("the raise to the floor is not refused", () => {
     for (const id of all)
       cluster.server(id).capacity = { memoryBytes: 40_000, diskBytes: 40_000, historyBytes: 1e6 };
     cluster.install(latestLevel, all);
-    expect(cluster.levels()).toEqual([9, 9, 9]);
+    expect(cluster.levels()).toEqual([10, 10, 10]);
     const writes = [put("more"), { kind: "delete", key: "large" }, put("more")];
     expect(writes.map((write) => cluster.call(write))).toEqual([
       "store-full",
@@ -152,21 +152,23 @@ describe("the raise to the floor is not refused", () => {
     expect([cluster.call(getOperation(key)), ...cluster.levels()]).toEqual(["found", 8, 8, 8]);
     cluster.call({ kind: "delete", key });
     cluster.advance(3000);
-    expect(cluster.levels()).toEqual([9, 9, 9]);
+    expect(cluster.levels()).toEqual([10, 10, 10]);
   });
 });
 
-test.each([4, 9])("a cluster of level %d can be rolled back until it is upgraded", (level) => {
+test.each([4, 9, 10])("a cluster of level %d can be rolled back until it is upgraded", (level) => {
   const cluster = new OldCluster(level);
   const dueUpgrade = () => findDueUpgrade(all.map((id) => cluster.status(id)));
   cluster.install(latestLevel, all);
   for (const id of all) cluster.makeLeader(id);
-  expect(dueUpgrade()).toBe(`the cluster is still at feature level 9 of ${latestLevel}`);
+  expect(dueUpgrade()).toBe(
+    `the cluster is still at feature level ${previousReleaseLevel} of ${latestLevel}`,
+  );
 
   cluster.install(previousReleaseLevel, [1]);
   expect(dueUpgrade()).toBeNull();
   cluster.install(previousReleaseLevel, [2, 3]);
-  expect([cluster.call(put("new")), ...cluster.levels()]).toEqual(["written", 9, 9, 9]);
+  expect([cluster.call(put("new")), ...cluster.levels()]).toEqual(["written", 10, 10, 10]);
 
   cluster.install(latestLevel, all);
   cluster.upgrade();
@@ -189,7 +191,7 @@ test("an uncommitted end of the log is applied at its old level, also by a membe
   cluster.install(latestLevel, [3]);
   const leases = all.map((id) => cluster.server(id).replica!.machine.store.keys.get("tail")?.lease);
   expect(leases).toEqual([lastIndex, lastIndex, lastIndex]);
-  expect(cluster.levels()).toEqual([9, 9, 9]);
+  expect(cluster.levels()).toEqual([10, 10, 10]);
 });
 
 test("a new leader is not ready, and answers no call, until it has the floor and a store ID", () => {

@@ -125,6 +125,7 @@ export function operationsWith(parts: {
     }),
     fc.record({ kind: kind("lease-grant"), ttlMs, lease: fc.oneof(fc.constant(0), lease) }),
     fc.record({ kind: kind("lease-revoke"), lease }),
+    fc.record({ kind: kind("lease-revoke"), lease, untilRevision: revision }),
     fc.record({ kind: kind("lease-keep-alive"), lease }),
     fc.record({ kind: kind("leases-keep-alive"), leases: fc.array(lease, { maxLength: 4 }) }),
     fc.record({ kind: kind("lease-keys"), lease, after: bound }),

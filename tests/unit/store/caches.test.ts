@@ -481,7 +481,7 @@ test("a recovery does not turn existing keys into entries", () => {
     levelAfter([{ ...position, kind: "level", body: 9 }, written(entry("a"))]),
     levelAfter([written("a")], old.store),
     levelAfter([written(entry("a"))], current.store),
-  ]).toEqual([9, 8, 9, 8, latestLevel]);
+  ]).toEqual([10, 8, 9, 8, latestLevel]);
 });
 
 describe("what operators see", () => {

@@ -1109,6 +1109,11 @@ export class StoreModel {
     }
     if (known === null) return { kind: "lease-unknown", lease };
     if (operation.kind === "lease-revoke") {
+      const newer = this.#keysOfLease(lease, at.index)
+        .toSorted()
+        .map((key) => this.#valueAt(key, at.index)!.revision)
+        .find((written) => written > (operation.untilRevision ?? Number.POSITIVE_INFINITY));
+      if (newer !== undefined) return { kind: "condition-failed", revision: newer };
       this.#coverage.add("leases-revoked");
       const keys = this.#endLease(lease, at.index);
       return { kind: "lease-revoked", revision: this.revision, lease, keys };

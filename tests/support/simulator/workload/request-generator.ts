@@ -329,6 +329,14 @@ export class RequestGenerator {
     }
   }
 
+  /** Every third lease is revoked only if its keys are older than a recent revision. */
+  #leaseRevocation(lease: number): Operation {
+    const { level, revision } = this.#world.storeModel;
+    if (level < 11 || lease % 3 !== 0) return { kind: "lease-revoke", lease };
+    const untilRevision = toRevision(Math.max(1, revision - (lease % 7)));
+    return { kind: "lease-revoke", lease, untilRevision };
+  }
+
   #leaseOperation(): Operation {
     const random = this.#random;
     const { ttlMsMax } = this.#world.plan.leases;
@@ -348,7 +356,7 @@ export class RequestGenerator {
         };
       }
       case 2:
-        if (random.below(3) > 0) return { kind: "lease-revoke", lease };
+        if (random.below(3) > 0) return this.#leaseRevocation(lease);
         return { kind: "delete-range", prefix: leasedKeyPrefix, from: key, to: "" };
       case 3:
       case 4:
