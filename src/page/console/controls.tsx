@@ -6,7 +6,7 @@ import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { errorMessage } from "../../base/error.ts";
-import { BoatError } from "../../library/errors.ts";
+import { BoatError, hasCode } from "../../library/errors.ts";
 import { askForConfirmation, type Question } from "../components/confirmation.tsx";
 import { WithCommands } from "../components/stored-text.tsx";
 import { upperFirst } from "../format.ts";
@@ -141,6 +141,16 @@ export class Declined extends Error {}
 export async function requireConfirmation(question: Question): Promise<void> {
   if (!(await askForConfirmation(question))) throw new Declined();
 }
+
+/** Returns a rejection handler that names the command to use if the feature level is too low. */
+export const suggestBelowLevel =
+  (command: string) =>
+  (error: unknown): never => {
+    if (!hasCode(error, "level-too-low")) throw error;
+    throw new Error(
+      `at the cluster's feature level, the store cannot check that this is still as it was shown; run \`${command}\` instead, or raise the level with \`rusty-boat cluster upgrade\``,
+    );
+  };
 
 /**
  * Hook that runs one action at a time. The action's result message or error is shown as a

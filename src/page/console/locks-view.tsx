@@ -3,7 +3,12 @@ import { useState } from "preact/hooks";
 import { toBinaryString } from "../../base/bytes.ts";
 import type { Revision } from "../../base/ids.ts";
 import { hasCode } from "../../library/errors.ts";
-import { type LeaseId, type ListedLease, noLease } from "../../operations/command.ts";
+import {
+  type LeaseId,
+  type ListedLease,
+  noLease,
+  readRevisionOperation,
+} from "../../operations/command.ts";
 import { askForConfirmation } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, formatSpan, toKey } from "../format.ts";
@@ -18,6 +23,7 @@ import {
   type Paging,
   ReadingState,
   requireConfirmation,
+  suggestBelowLevel,
   useAction,
   usePaging,
   useShortcuts,
@@ -202,20 +208,30 @@ function Lock(props: {
   );
 }
 
+/** Asks, and then revokes the lease unless one of its keys has been written since the question. */
 async function revoke(lease: LeaseId): Promise<string> {
+  const expired = `Lease ${lease} had already expired.`;
+  const { revision: untilRevision } = expectReply(await send(readRevisionOperation), "listed");
+  const page = await send({ kind: "leases", after: lease - 1, limit: 1 });
+  const [listed] = expectReply(page, "leases-listed").items;
+  if (listed?.lease !== lease) return expired;
+  await requireConfirmation({
+    title: `Revoke lease ${lease}?`,
+    text: `This deletes its ${formatCount(listed.keys, "key")} and releases the locks that depend on it.`,
+    action: "Revoke the lease",
+  });
   const reply = expectReply(
-    await send({ kind: "lease-revoke", lease }),
+    await send({ kind: "lease-revoke", lease, untilRevision }).catch(
+      suggestBelowLevel(`rusty-boat client lease revoke ${lease}`),
+    ),
     "lease-revoked",
     "lease-unknown",
+    "condition-failed",
   );
-  if (reply.kind === "lease-unknown") return `Lease ${lease} had already expired.`;
+  if (reply.kind === "lease-unknown") return expired;
+  if (reply.kind === "condition-failed")
+    throw new Error(`a key was written with lease ${lease} after the question`);
   return `Revoked lease ${lease} and deleted ${formatCount(reply.keys, "key")}.`;
-}
-
-async function countKeysOf(lease: LeaseId): Promise<number> {
-  const reply = await send({ kind: "leases", after: lease - 1, limit: 1 });
-  const [listed] = expectReply(reply, "leases-listed").items;
-  return listed?.lease === lease ? listed.keys : 0;
 }
 
 const leasesMax = 10;
@@ -289,20 +305,6 @@ function Lease({ listed, now }: { readonly listed: ListedLease; readonly now: nu
     async (read, previous) => previous ?? mayRevoke(read, lease),
     [lease, keys],
   );
-  const confirm = (count: number): Promise<void> =>
-    requireConfirmation({
-      title: `Revoke lease ${lease}?`,
-      text: `This deletes its ${formatCount(count, "key")} and releases the locks that depend on it.`,
-      action: "Revoke the lease",
-    });
-  const end = (): Promise<void> =>
-    run(async () => {
-      for (let accepted = -1, count = keys; count > accepted; count = await countKeysOf(lease)) {
-        await confirm(count);
-        accepted = count;
-      }
-      return await revoke(lease);
-    });
   return (
     <>
       <tr>
@@ -327,7 +329,7 @@ function Lease({ listed, now }: { readonly listed: ListedLease; readonly now: nu
               type="button"
               aria-label={`Revoke lease ${lease}`}
               disabled={isBusy}
-              onClick={end}
+              onClick={() => run(() => revoke(lease))}
             >
               Revoke
             </button>

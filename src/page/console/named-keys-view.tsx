@@ -9,7 +9,7 @@ import { statusOf } from "../../client/status/cluster-activity.ts";
 import {
   findPrefixMistake,
   readPrincipalsPage,
-  revokeNamedKey,
+  revokeNamedKeyById,
 } from "../../connection/named-keys.ts";
 import type { ListedPrincipal, NamedKey } from "../../operations/access-commands.ts";
 import { type Grant, prefixOfInterval } from "../../operations/rights.ts";
@@ -27,6 +27,7 @@ import {
   Link,
   Pager,
   ReadingState,
+  suggestBelowLevel,
   useAction,
   usePaging,
   useShortcuts,
@@ -153,10 +154,14 @@ function NamedKeyRow({
       }))
     )
       return;
-    await run(
-      async () =>
-        `The key “${name}” ${(await revokeNamedKey(send, name)) ? "is revoked" : "was already revoked"}.`,
-    );
+    await run(async () => {
+      const isRevoked = await revokeNamedKeyById(send, key.id).catch(
+        suggestBelowLevel(`rusty-boat cluster key revoke ${name}`),
+      );
+      return isRevoked
+        ? `The key “${name}” is revoked.`
+        : `The key “${name}” was already revoked. Any newer key with that name was left alone.`;
+    });
   };
   const { recording, now } = liveCluster();
   const secrets = messagesAt(recording, now())

@@ -83,8 +83,11 @@ async function changeLimits(
   const edited = differingNames(shown, wanted);
   const changes = Object.fromEntries(edited.map((name) => [name, wanted[name] ?? null]));
   let seen = shown;
+  let hasAsked = false;
   await mergeLimits(writingCalls(), keysOfQueue(queue), changes, {}, async (limits) => {
     if (!differingNames(seen, limits).some((name) => edited.includes(name))) return;
+    if (hasAsked) throw new Error("another client has changed that limit again since the question");
+    hasAsked = true;
     await requireConfirmation({
       title: "Overwrite the other change?",
       text: `A limit that you edited was also changed by another client. The limits are now: ${describeLimits({ limits }).join(", ") || "none"}.`,
