@@ -204,8 +204,10 @@ export class Responses {
     if (outcome.kind === "replied" && (spec.kind !== "read" || spec.consistency !== "stale")) {
       leaderFinder.onConfirmed(epoch);
       this.confirmedAt = clock.now;
-      if (spec.kind === "command" || spec.kind === "register")
+      if (spec.kind === "command" || spec.kind === "register") {
         node.reportedRole = { kind: "leads" };
+        node.leaderReportedAt = clock.now;
+      }
     }
     const probe = internal.pending("probe");
     if (probe !== null && (probe === pending || leaderFinder.isConfirmed))
@@ -304,6 +306,7 @@ export class Responses {
   ): void {
     const { leaderFinder, nodes, clock, transport, retries } = this.#options;
     const { leader } = outcome;
+    node.leaderReportedAt = clock.now;
     if (leader !== null) node.reportedRole = { kind: "follows", leader };
     else if (node.reportedRole?.kind !== "replaying")
       node.reportedRole = { kind: "knows-no-leader" };

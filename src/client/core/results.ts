@@ -74,7 +74,7 @@ export class Results {
     const { statusWaits, requests } = this.#options;
     statusWaits.forget(pending);
     acknowledgeSequence(pending);
-    const nodes = this.reports();
+    const nodes = this.reports(pending.submittedAt);
     const { requestId } = pending;
     requests.complete(pending, { kind: "rejected", reason, requestId, nodes });
   }
@@ -89,7 +89,7 @@ export class Results {
     const { session, requestId } = pending;
     if (reason !== "deadline") acknowledgeSequence(pending);
     else if (session !== null && requestId !== null) session.markUnknown(requestId.sequence);
-    const nodes = this.reports();
+    const nodes = this.reports(pending.submittedAt);
     const blockedMs = stalls.blockedMsSince(pending.submittedAt, clock.now);
     const result = {
       kind: "unknown",
@@ -136,9 +136,9 @@ export class Results {
     if (pending.state === "sent") this.#options.requests.enqueue(pending);
   }
 
-  reports(): readonly NodeReport[] {
+  reports(since?: Millis): readonly NodeReport[] {
     const { nodes, clock, isNodeReplaying } = this.#options;
-    const reports = nodes.reports(clock.now);
+    const reports = nodes.reports(clock.now, since);
     if (isNodeReplaying?.() !== true) return reports;
     return reports.map((report) => ({ ...report, reachability: { kind: "replaying" } }));
   }

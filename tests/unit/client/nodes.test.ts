@@ -194,3 +194,15 @@ test("a node counts as silent only for the time in which the client has kept ask
   nodes.onRequestSent(node, at(621_000));
   expect(silenceAt(623_000)).toBe(2000);
 });
+
+test("a report leaves out what a node said about the leader before the request", () => {
+  const { nodes } = finderOf(1);
+  const node = nodes.all[0];
+  const role = { kind: "follows", leader: nodeId(3) };
+  Object.assign(node, { reportedRole: role, leaderReportedAt: at(10), lastResponseAt: at(20) });
+  const since = (ms: number) => nodes.reports(at(40), at(ms))[0].reachability;
+  expect([10, 20].map(since)).toEqual([
+    { kind: "answered", role },
+    { kind: "answered", role: { kind: "alive" } },
+  ]);
+});
