@@ -1,21 +1,21 @@
 /** Entry point of the web UI for a real cluster, as served by a node. */
-import { signal } from "@preact/signals";
+import { effect, signal } from "@preact/signals";
 import { render } from "preact";
 import { errorMessage } from "../base/error.ts";
 import { ignoreRepeatedClicks } from "./components/repeated-clicks.ts";
 import { Console } from "./console/console.tsx";
-import { drafts } from "./console/editor.tsx";
 import { keepFocus } from "./console/focus.ts";
-import { type Route, readAddress } from "./console/route.ts";
+import { navigate, type Route, readAddress, route } from "./console/route.ts";
+import { discardAllDrafts, hasUnsavedDrafts, showDraftsOf } from "./drafts.ts";
 import { upperFirst } from "./format.ts";
 import { LiveCluster } from "./live/live-cluster.ts";
-import { openSession } from "./live/session.ts";
+import { openSession, type Session, Unavailable } from "./live/session.ts";
 import { jumpTo, startFrames } from "./playback.ts";
-import { revision, source } from "./state.ts";
+import { chosenTime, lastCommand, revision, selectedIndex, source } from "./state.ts";
 
 const keyName = "rusty-boat key";
 
-const access = signal<"opening" | "needs-key" | "open">("opening");
+const access = signal<"opening" | "unavailable" | "needs-key" | "open">("opening");
 /** The reason why the last sign-in failed or the session ended. It is shown on the sign-in form. */
 const refusal = signal<string | null>(null);
 /**
@@ -55,36 +55,73 @@ function onUpdate(): void {
   }, waitMs);
 }
 
-/** Removes the user's key and unsaved edits, so that the next user of this tab finds neither. */
-function forgetUser(): void {
-  sessionStorage.removeItem(keyName);
-  drafts.clear();
+/** The current sign-in. `session` and `cluster` are set once the key has been accepted. */
+let signIn: { readonly key: string; session?: Session; cluster?: LiveCluster } | null = null;
+
+function endSignIn(): void {
+  signIn?.cluster?.close();
+  signIn?.session?.close();
+  signIn = null;
+  lastCommand.value = null;
+  selectedIndex.value = null;
 }
 
-function onEnded(reason: string): void {
-  forgetUser();
+function askForKey(reason: string | null): void {
+  endSignIn();
+  sessionStorage.removeItem(keyName);
   refusal.value = reason;
   access.value = "needs-key";
 }
 
 async function open(key: string): Promise<void> {
+  endSignIn();
+  const attempt: NonNullable<typeof signIn> = { key };
+  signIn = attempt;
   access.value = "opening";
+  sessionStorage.setItem(keyName, key);
   try {
     const session = await openSession(key);
+    if (signIn !== attempt) return session.close();
     firstView = session.controlsProcesses ? "cluster" : "keys";
     readAddress(firstView);
-    source.value = new LiveCluster(session, { onUpdate, onEnded });
-    sessionStorage.setItem(keyName, key);
+    // A restart changes the link's key and a named key can be renewed, so the key itself does not
+    // identify the user.
+    const { name, role } = session.self;
+    showDraftsOf(name === null ? `role ${role}` : `key ${name}`);
+    const onReplaced = (): void => void open(key);
+    attempt.session = session;
+    attempt.cluster = new LiveCluster(session, { onUpdate, onEnded: askForKey, onReplaced });
+    source.value = attempt.cluster;
     access.value = "open";
   } catch (error) {
-    refusal.value = key === "" ? null : errorMessage(error);
-    access.value = "needs-key";
+    if (signIn !== attempt) return;
+    if (!(error instanceof Unavailable)) return askForKey(key === "" ? null : errorMessage(error));
+    refusal.value = error.message;
+    access.value = "unavailable";
   }
 }
 
 function signOut(): void {
-  forgetUser();
+  sessionStorage.removeItem(keyName);
+  discardAllDrafts();
   location.reload();
+}
+
+function UnavailableNotice() {
+  return (
+    <div class="key-form">
+      <h1>The cluster is not available.</h1>
+      <p role="alert">{upperFirst(refusal.value ?? "")}.</p>
+      <div class="actions">
+        <button type="button" class="primary" onClick={() => open(signIn!.key)}>
+          Try again
+        </button>
+        <button type="button" onClick={() => askForKey(null)}>
+          Use another key
+        </button>
+      </div>
+    </div>
+  );
 }
 
 function KeyForm() {
@@ -105,6 +142,12 @@ function KeyForm() {
         <code>rusty-boat cluster client-secret --role reader --secret-file FILE</code>. The key
         determines what you can see and do here.
       </p>
+      {hasUnsavedDrafts() ? (
+        <p>
+          <strong>This tab has unsaved edits.</strong> To continue with them, sign in here with a
+          key of the same role or name.
+        </p>
+      ) : null}
       <label>
         Key
         <input type="password" name="key" autocomplete="off" autofocus required />
@@ -119,6 +162,7 @@ function KeyForm() {
 
 function Page() {
   if (access.value === "opening") return <p class="key-form">Connecting …</p>;
+  if (access.value === "unavailable") return <UnavailableNotice />;
   return access.value === "needs-key" ? <KeyForm /> : <Console onSignOut={signOut} />;
 }
 
@@ -144,10 +188,16 @@ function openAddress(): string | null {
 const key = openAddress() ?? sessionStorage.getItem(keyName) ?? "";
 addEventListener("popstate", () => {
   const other = openAddress();
-  if (other === null) return;
-  forgetUser();
-  sessionStorage.setItem(keyName, other);
-  location.reload();
+  // A link that this user has copied must not turn the user into a reader.
+  const isOwn = other === signIn?.key || other === signIn?.session?.linkKey;
+  if (other !== null && !(isOwn && access.value === "open")) open(other);
+});
+addEventListener("beforeunload", (event) => {
+  if (hasUnsavedDrafts()) event.preventDefault();
+});
+effect(() => {
+  if (chosenTime.value === null && /[#&]at=/.test(location.hash))
+    navigate(route.peek(), { replaces: true });
 });
 render(<Page />, document.getElementById("page")!);
 keepFocus(document.getElementById("page")!);

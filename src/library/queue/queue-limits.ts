@@ -62,6 +62,7 @@ export const blockedByOfCause = {
   "worker-rate": "rate",
   "queue-running": "running",
   "group-running": "running",
+  "group-running-or-pause": "running",
   "earlier-job": "running",
   "group-running-or-earlier-job": "running",
   "no-worker": "no-worker",
@@ -233,7 +234,10 @@ async function explainHeldGroups(
   if (runningPerGroup === undefined || running < runningPerGroup) return "earlier-job";
   const query = { topic: "groups", prefix: encodeKey(keys.all), limit: listedGroupsMax } as const;
   const { items } = await root.queryQueue(query, options);
-  if (items.reduce((sum, group) => sum + group.waiting, 0) >= waiting) return "group-running";
+  if (items.reduce((sum, group) => sum + group.waiting, 0) >= waiting) {
+    const hasPaused = items.some((group) => group.waiting > 0 && group.isPaused);
+    return hasPaused ? "group-running-or-pause" : "group-running";
+  }
   const mayBeAtLimit =
     items.length === listedGroupsMax || items.some((group) => group.waiting > 0 && !group.isPaused);
   return mayBeAtLimit ? "group-running-or-earlier-job" : "earlier-job";

@@ -30,6 +30,10 @@ export const blockTexts: Readonly<Record<BlockCause, Record<"label" | "reason", 
     label: "running limit",
     reason: "every group with waiting jobs has reached its limit on running jobs",
   },
+  "group-running-or-pause": {
+    label: "running limit",
+    reason: "every group with waiting jobs is paused or has reached its limit on running jobs",
+  },
   "earlier-job": {
     label: "behind earlier jobs",
     reason: "an earlier job with the same coalescing key or schedule has not finished",

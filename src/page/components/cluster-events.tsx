@@ -152,7 +152,11 @@ function clusterEventsUntil(
 ): readonly ClusterEventItem[] {
   const found: ClusterEventItem[] = elected.map((winner, position) => {
     const election = explainElection(recording, winner, elected[position - 1] ?? null);
-    const text = `Node ${winner.node} became leader in term ${winner.term}`;
+    // Without the winner's own record, the time is only when a follower first heard from it.
+    const text =
+      election === null
+        ? `Node ${winner.node} was leader in term ${winner.term}; the time of its election is not recorded`
+        : `Node ${winner.node} became leader in term ${winner.term}`;
     return { at: winner.from, id: `election ${winner.term}`, kind: "election", text, election };
   });
   addNodes(found, recording);

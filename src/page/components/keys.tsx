@@ -3,14 +3,22 @@
  * the nodes' logs.
  */
 import type { ComponentChildren } from "preact";
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import { nextRevision, type Revision } from "../../base/ids.ts";
+import { DraftSlot } from "../drafts.ts";
 import { formatCount, formatKey, formatNumber, formatTime, toKey, upperFirst } from "../format.ts";
 import { useLoaded } from "../loading.ts";
 import { previewOf } from "../model/folders.ts";
 import { readKeysAt, revisionAt } from "../model/keys-at.ts";
 import { expectReply } from "../model/reader.ts";
-import { chosenTime, currentSource, perform, selectedIndex, viewTime } from "../state.ts";
+import {
+  chosenTime,
+  currentSource,
+  lastCommand,
+  perform,
+  selectedIndex,
+  viewTime,
+} from "../state.ts";
 import { Name, ValuePreview } from "./stored-text.tsx";
 
 const shownMax = 20;
@@ -147,14 +155,20 @@ function History(props: {
  */
 const shortTimeoutMs = 1000;
 
+const firstPut = { key: "hello", value: "world" };
+
 function PutForm() {
-  const [key, setKey] = useState("hello");
-  const [value, setValue] = useState("world");
+  const slot = new DraftSlot<typeof firstPut>("put");
+  const { draft } = slot;
+  const { key, value } = draft?.content ?? firstPut;
   const [givesUp, setGivesUp] = useState(false);
-  const submit = (event: Event): void => {
+  useEffect(() => () => draft?.closeIfUnedited(), [draft]);
+  const submit = async (event: Event): Promise<void> => {
     event.preventDefault();
-    if (key !== "")
-      perform({ kind: "put", key, value, ...(givesUp && { timeoutMs: shortTimeoutMs }) });
+    if (key === "") return;
+    const sent = draft?.content;
+    await perform({ kind: "put", key, value, ...(givesUp && { timeoutMs: shortTimeoutMs }) });
+    if (lastCommand.value?.error === null && draft?.content === sent) draft?.markSaved();
   };
   return (
     <form onSubmit={submit}>
@@ -162,13 +176,13 @@ function PutForm() {
         type="text"
         aria-label="Key"
         value={key}
-        onInput={(event) => setKey(event.currentTarget.value)}
+        onInput={(event) => slot.open(firstPut).edit({ key: event.currentTarget.value })}
       />
       <input
         type="text"
         aria-label="Value"
         value={value}
-        onInput={(event) => setValue(event.currentTarget.value)}
+        onInput={(event) => slot.open(firstPut).edit({ value: event.currentTarget.value })}
       />
       <button type="submit">Put</button>
       {currentSource().simulate !== undefined ? null : (

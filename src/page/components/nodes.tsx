@@ -299,7 +299,8 @@ function RoleIcon({ state }: { readonly state: string }) {
 
 function NodeControls({ id }: { readonly id: number }) {
   const { nodes, leader } = present.value;
-  const node = nodes.find((one) => one.id === id)!;
+  const node = nodes.find((one) => one.id === id);
+  if (node === undefined) return <span class="note">has since been removed</span>;
   return (
     <fieldset class="controls" aria-label={`Controls for node ${id}`}>
       {currentSource().permissions.processes ? <FailureControls node={node} /> : null}

@@ -16,6 +16,10 @@ import {
   showPresent,
   viewTime,
 } from "../state.ts";
+import { askToChoose } from "./confirmation.tsx";
+
+/** The number of arrow key presses that move the slider from one end to the other. */
+const keyboardSteps = 100;
 
 export function TimeBar() {
   const { now } = currentSource();
@@ -23,6 +27,13 @@ export function TimeBar() {
   const end = Math.max(now(), start + 1);
   const time = viewTime.value;
   const isPast = chosenTime.value !== null;
+  // The slider's own step is 1 ms, so that it can show any time.
+  const onKeyDown = (event: KeyboardEvent): void => {
+    const direction = { ArrowLeft: -1, ArrowDown: -1, ArrowRight: 1, ArrowUp: 1 }[event.key];
+    if (direction === undefined) return;
+    event.preventDefault();
+    jumpTo(Math.min(Math.max(start, time + (direction * (end - start)) / keyboardSteps), end));
+  };
   return (
     <footer class="time-bar">
       <Playback />
@@ -48,6 +59,7 @@ export function TimeBar() {
           max={end}
           step={1}
           value={time}
+          onKeyDown={onKeyDown}
           onInput={(event) => jumpTo(event.currentTarget.valueAsNumber)}
         />
       </div>
@@ -84,14 +96,19 @@ function Leaders({ start, end }: { readonly start: number; readonly end: number 
   );
 }
 
+/** The link never enters the address bar, where its key would sign the user in as a reader. */
 function CopyLink() {
   const [isCopied, setIsCopied] = useState(false);
   const copy = async (): Promise<void> => {
-    const hash = currentSource().linkTo(viewTime.value);
-    const address = new URL(hash, location.href).href;
-    history.replaceState(null, "", address);
-    // If clipboard access is denied, the user can still copy the link from the address bar.
-    await navigator.clipboard?.writeText(address).catch(() => {});
+    const address = new URL(currentSource().linkTo(viewTime.value), location.href).href;
+    try {
+      await navigator.clipboard.writeText(address);
+    } catch {
+      // The clipboard can be denied, and a page that was loaded over plain HTTP has none.
+      const text = <code class="copied-link">{address}</code>;
+      await askToChoose({ title: "Copy this link", text, dismissal: "Close" }, []);
+      return;
+    }
     setIsCopied(true);
     setTimeout(() => setIsCopied(false), 2000);
   };

@@ -9,6 +9,7 @@ import { errorMessage } from "../../base/error.ts";
 import { BoatError, hasCode } from "../../library/errors.ts";
 import { askForConfirmation, type Question } from "../components/confirmation.tsx";
 import { WithCommands } from "../components/stored-text.tsx";
+import type { Draft } from "../drafts.ts";
 import { upperFirst } from "../format.ts";
 import { type Loaded, ownWrites } from "../loading.ts";
 import { formatRoute, navigate, type Route } from "./route.ts";
@@ -174,6 +175,31 @@ export function useAction() {
     ownWrites.value += 1;
   };
   return { isBusy, run };
+}
+
+/** Hook for the form that shows `draft`. Returns a function that runs a save as an action. */
+export function useSave(draft: Draft<object>) {
+  const { run } = useAction();
+  useEffect(() => () => draft.closeIfUnedited(), [draft]);
+  return async (write: () => Promise<string | null>): Promise<void> => {
+    if (!draft.isSaving) await run(() => draft.save(write));
+  };
+}
+
+/** The "Cancel" button of a form. During a save, it is disabled, and a note says why. */
+export function CancelButton(props: {
+  readonly draft: Draft<object>;
+  readonly onClick: () => void;
+}) {
+  const { isSaving } = props.draft;
+  return (
+    <>
+      <button type="button" disabled={isSaving} onClick={props.onClick}>
+        Cancel
+      </button>
+      {isSaving ? <strong role="status">Saving …</strong> : null}
+    </>
+  );
 }
 
 /**

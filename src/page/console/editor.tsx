@@ -5,10 +5,16 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { bytesEqual } from "../../base/bytes.ts";
-import type { Revision } from "../../base/ids.ts";
 import { BoatError } from "../../library/errors.ts";
-import { getOperation, noLease, type StoredValue, storeLimits } from "../../operations/command.ts";
+import {
+  getOperation,
+  type KeyMetadata,
+  noLease,
+  type StoredValue,
+  storeLimits,
+} from "../../operations/command.ts";
 import { askForConfirmation } from "../components/confirmation.tsx";
+import { type Draft, DraftSlot } from "../drafts.ts";
 import { formatNumber, upperFirst } from "../format.ts";
 import { expectReply } from "../model/reader.ts";
 import { partLimits } from "../model/text-parts.ts";
@@ -21,29 +27,30 @@ import {
   textOf,
   toEditable,
 } from "../model/value-text.ts";
-import { report, useAction } from "./controls.tsx";
-import { chooseExpiry } from "./key-expiry.tsx";
+import { CancelButton, report, useSave } from "./controls.tsx";
+import { chooseExpiry, describeExpiry, hasSameExpiry } from "./key-expiry.tsx";
 import { explainReserved, replaceValue, send } from "./store.ts";
 import { TextField } from "./text-field.tsx";
 import { Difference } from "./value.tsx";
 
-/**
- * An edit in progress. `base` is the version that the edit started from, or null if the key did not
- * exist. `typedName` is the text in the Name field of a new key.
- */
-type Draft = Editable & {
+/** An edit in progress. */
+type Edit = Editable & {
+  /** The version that the edit started from, or null if the key did not exist. */
   readonly base: StoredValue | null;
-  readonly typedName?: string | undefined;
+  /** The value of the last save that got no reply. */
+  readonly unconfirmed?: Uint8Array | undefined;
+  /** The text in the Name field of a new key, and the folder that the field started with. */
+  readonly newName?: { readonly typed: string; readonly folder: string };
 };
 
-/**
- * Unsaved edits by key name, kept while the user browses other keys. The draft of a new key is
- * stored under the empty string.
- */
-export const drafts = new Map<string, Draft>();
+export type KeyDraft = Draft<Edit>;
 
-addEventListener("beforeunload", (event) => {
-  if (drafts.size > 0) event.preventDefault();
+export const keySlot = (name: string): DraftSlot<Edit> => new DraftSlot("key", name);
+export const newKeySlot = (): DraftSlot<Edit> => new DraftSlot("new key");
+
+export const editOf = (base: StoredValue | null): Edit => ({
+  ...toEditable(base?.value ?? new Uint8Array()),
+  base,
 });
 
 const notationNotes: Readonly<Record<Notation, string>> = {
@@ -54,11 +61,12 @@ const notationNotes: Readonly<Record<Notation, string>> = {
 };
 
 /** Converts a draft to bytes and validates the result. */
-function check(draft: Draft, wasJson: boolean) {
+function check(draft: Edit, wasJson: boolean) {
+  const isMeantAsJson = draft.base === null ? /^\s*[{[]/.test(draft.text) : wasJson;
   const value = fromEditable(draft);
   return {
     value,
-    syntaxError: wasJson && draft.notation !== "hex" ? jsonError(draft.text) : null,
+    syntaxError: isMeantAsJson && draft.notation !== "hex" ? jsonError(draft.text) : null,
     isChanged: value === null || !bytesEqual(value, draft.base?.value ?? new Uint8Array()),
     isTooLong: value !== null && value.length > storeLimits.valueBytesMax,
   };
@@ -70,7 +78,7 @@ const typingPauseMs = 300;
  * Hook that returns the draft to validate. Validating a long text would slow down every keystroke,
  * so long drafts are debounced until the user stops typing.
  */
-function useSettled(draft: Draft): Draft {
+function useSettled(draft: Edit): Edit {
   const [settled, setSettled] = useState(draft);
   useEffect(() => {
     const timer = setTimeout(() => setSettled(draft), typingPauseMs);
@@ -79,121 +87,104 @@ function useSettled(draft: Draft): Draft {
   return draft.text.length > partLimits.characters ? settled : draft;
 }
 
-const describeSave = (revision: Revision): string => `Saved at revision ${formatNumber(revision)}.`;
-
 /**
- * Returns the key's revision if the key has the value and the kind of expiry that a save would have
- * given it, and otherwise null. After a lost reply, the browser or the user repeats the save, which
- * then conflicts with its own first attempt.
+ * Returns the key if it has `value`, and otherwise null. After a lost reply, the browser or the user
+ * repeats the save, which then conflicts with its own first attempt.
  */
-async function revisionIfSaved(
-  name: string,
-  { value, expires }: { readonly value: Uint8Array; readonly expires: boolean },
-): Promise<Revision | null> {
+async function readIfEqual(name: string, value: Uint8Array): Promise<StoredValue | null> {
   const reply = expectReply(await send(getOperation(name)), "found", "absent");
-  if (reply.kind !== "found" || !bytesEqual(reply.value, value)) return null;
-  return (reply.lease !== noLease) === expires ? reply.revision : null;
+  return reply.kind === "found" && bytesEqual(reply.value, value) ? reply : null;
 }
+
+const permanent = { lease: noLease } as KeyMetadata;
 
 export function Editor(props: {
   readonly name: string;
-  /** The state of the Name field. Present only for a new key. */
-  readonly newName?: { readonly typed: string; readonly isChanged: boolean };
+  readonly draft: KeyDraft;
   /** The latest version of the key that the web UI has read, or null if the key does not exist. */
   readonly current: StoredValue | null;
   /** When the key was deleted, if that is known. */
   readonly deletedAt?: number | undefined;
-  readonly onClose: (isSaved: boolean) => void;
+  readonly onSaved?: () => void;
   /** Renders the Name field, which has the same shortcuts as the value. */
   readonly children?: (onKeyDown: (event: KeyboardEvent) => void) => ComponentChildren;
 }) {
-  const { name, newName, current, deletedAt, onClose } = props;
+  const { name, draft, current, deletedAt, onSaved } = props;
+  const { content: edit, isSaving } = draft;
+  const { base, text, notation, unconfirmed, newName } = edit;
   const isNew = newName !== undefined;
-  const draftName = isNew ? "" : name;
-  const [draft, setDraft] = useState<Draft>(
-    () =>
-      drafts.get(draftName) ?? { ...toEditable(current?.value ?? new Uint8Array()), base: current },
-  );
-  const { base, text, notation } = draft;
-  useEffect(() => {
-    if (newName?.isChanged) drafts.set(draftName, { ...draft, typedName: newName.typed });
-  }, [newName?.typed]);
-  /** The value of the last save that got no reply. */
-  const [unconfirmed, setUnconfirmed] = useState<Uint8Array | null>(null);
   const wasJson = useMemo(() => base !== null && isJson(textOf(base.value) ?? ""), [base]);
-  const settled = useSettled(draft);
+  const settled = useSettled(edit);
   const checked = useMemo(() => check(settled, wasJson), [settled]);
-  const checkNow = () => (settled === draft ? checked : check(draft, wasJson));
+  const checkNow = () => (settled === edit ? checked : check(edit, wasJson));
   const { value, syntaxError, isTooLong } = checked;
-  const { isBusy, run } = useAction();
-  const isOutdated = !isBusy && current?.revision !== base?.revision;
+  const runSave = useSave(draft);
+  const isOutdated = !isSaving && current?.revision !== base?.revision;
   const refusal = isNew ? explainReserved(name) : null;
   const maySave = ({ value, isTooLong, isChanged }: typeof checked): boolean =>
     value !== null &&
     !isTooLong &&
     name !== "" &&
     refusal === null &&
-    !isBusy &&
+    !isSaving &&
     (isChanged || base === null);
-  const canSave = maySave(checked) || (settled !== draft && !isBusy);
-  const changeDraft = (changes: Partial<Draft>): void => {
-    const next = { ...draft, ...changes, typedName: newName?.typed };
-    drafts.set(draftName, next);
-    setDraft(next);
-  };
+  const canSave = maySave(checked) || (settled !== edit && !isSaving);
   const hasExpired = (deletedAt ?? Date.now()) >= (base?.expiresAt ?? Number.POSITIVE_INFINITY);
-  const close = (isSaved: boolean): void => {
-    drafts.delete(draftName);
-    onClose(isSaved);
+  const finish = (): void => {
+    onSaved?.();
+    draft.close();
   };
   const isOwnWrite =
     isOutdated &&
     current !== null &&
-    unconfirmed !== null &&
+    unconfirmed !== undefined &&
     bytesEqual(current.value, unconfirmed);
   useEffect(() => {
     if (!isOwnWrite) return;
-    report(describeSave(current.revision));
+    const revision = formatNumber(current.revision);
+    report(`The save got no reply, but the key has its value at revision ${revision}.`);
     // The user may have continued typing in the meantime.
-    if (bytesEqual(current.value, checkNow().value ?? new Uint8Array())) close(true);
-    else changeDraft({ base: current });
+    if (bytesEqual(current.value, checkNow().value ?? new Uint8Array())) finish();
+    else draft.edit({ base: current, unconfirmed: undefined });
   }, [isOwnWrite]);
-  const cancel = async (): Promise<void> => {
-    const question = {
-      title: "Discard your changes?",
-      text: "They have not been saved.",
-      action: "Discard",
-    };
-    const isChanged = checkNow().isChanged || newName?.isChanged === true;
-    if (!isChanged || (await askForConfirmation(question))) close(false);
-  };
+  const cancel = (): void => void draft.discard(isNew ? {} : { isChanged: checkNow().isChanged });
   const save = async (over: StoredValue | null): Promise<void> => {
     const now = checkNow();
     const { value, syntaxError } = now;
     if (value === null || !maySave(now)) return;
     const question = {
       title: "Save a value that is not JSON?",
-      text: `The old value was JSON, but the new one is not: ${syntaxError}.`,
+      text: `${wasJson ? "The old value was JSON, but the new one is not" : "The value starts like JSON, but is not valid"}: ${syntaxError}.`,
       action: "Save it",
     };
     if (syntaxError !== null && !(await askForConfirmation(question))) return;
-    await run(async () => {
-      const expiry = over === null && base !== null ? await chooseExpiry(base, null) : undefined;
+    await runSave(async () => {
+      const expiry = await chooseExpiry(base ?? permanent, over);
       const written = await replaceValue(name, value, over, expiry).catch((error: unknown) => {
-        if (error instanceof BoatError && error.applied === "unknown") setUnconfirmed(value);
+        if (error instanceof BoatError && error.applied === "unknown")
+          draft.edit({ unconfirmed: value });
         throw error;
       });
-      const expires = expiry === undefined ? (over?.lease ?? noLease) !== noLease : expiry !== null;
-      const revision = written ?? (await revisionIfSaved(name, { value, expires }));
-      if (revision === null && isNew)
+      if (written !== null) {
+        finish();
+        return `Saved at revision ${formatNumber(written)}.`;
+      }
+      const hasWantedExpiry = (key: KeyMetadata): boolean =>
+        expiry === undefined
+          ? hasSameExpiry(key, over ?? permanent)
+          : (key.lease === noLease) === (expiry === null);
+      const equal = await readIfEqual(name, value);
+      if (equal !== null && hasWantedExpiry(equal)) {
+        finish();
+        return `The key already has this value, since revision ${formatNumber(equal.revision)}.`;
+      }
+      if (isNew)
         throw new Error(
           "a key with this name already exists; choose another name, or edit that key",
         );
       // The key was changed concurrently. The next refresh loads the newer version, and the editor
       // then shows the conflict.
-      if (revision === null) return null;
-      close(true);
-      return describeSave(revision);
+      return null;
     });
   };
   const onKeyDown = (event: KeyboardEvent): void => {
@@ -214,8 +205,9 @@ export function Editor(props: {
       <TextField
         text={text}
         takesFocus={!isNew}
+        isReadOnly={isSaving}
         onKeyDown={onKeyDown}
-        onChange={(typed) => changeDraft({ text: typed })}
+        onChange={(typed) => draft.edit({ text: typed })}
       />
       {!isOutdated || isOwnWrite ? null : (
         <div class="notice" data-state="degraded" role="alert">
@@ -224,13 +216,10 @@ export function Editor(props: {
               ? `The key ${hasExpired ? "expired" : "was deleted"} while you were editing.`
               : `The key was changed while you were editing, at revision ${formatNumber(current.revision)}.`}
           </strong>{" "}
-          {unconfirmed === null
+          {unconfirmed === undefined
             ? "Your changes have not been saved."
             : "It is unknown whether your changes were saved before that."}
-          {current === null ? "" : " This is the other change:"}
-          {current === null ? null : (
-            <Difference before={base?.value ?? null} after={current.value} />
-          )}
+          {current === null ? null : <OtherChange base={base} current={current} />}
         </div>
       )}
       <div class="actions">
@@ -254,9 +243,7 @@ export function Editor(props: {
         >
           Save
         </button>
-        <button type="button" onClick={cancel}>
-          Cancel
-        </button>
+        <CancelButton draft={draft} onClick={cancel} />
         {value === null || isTooLong || syntaxError !== null ? (
           <span class="error">
             {value === null
@@ -267,10 +254,32 @@ export function Editor(props: {
           </span>
         ) : (
           <span class="note">
-            {formatBytes(value.length)}. {notationNotes[notation]}
+            {formatBytes(value.length)}.{" "}
+            {name === "" ? "Enter a name to save the key." : notationNotes[notation]}
           </span>
         )}
       </div>
     </div>
+  );
+}
+
+/** Shows how another client changed the key's expiry and value since the edit started. */
+function OtherChange(props: { readonly base: StoredValue | null; readonly current: StoredValue }) {
+  const { base, current } = props;
+  const earlier = base === null ? "" : ` instead of ${describeExpiry(base)}`;
+  return (
+    <>
+      {hasSameExpiry(base ?? permanent, current)
+        ? null
+        : ` The key now has ${describeExpiry(current)}${earlier}.`}
+      {base !== null && bytesEqual(base.value, current.value) ? (
+        " Its value is the same as before."
+      ) : (
+        <>
+          {" This is the other change to its value:"}
+          <Difference before={base?.value ?? null} after={current.value} />
+        </>
+      )}
+    </>
   );
 }

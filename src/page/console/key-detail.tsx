@@ -36,8 +36,14 @@ import {
   useAction,
   useShortcuts,
 } from "./controls.tsx";
-import { drafts, Editor } from "./editor.tsx";
-import { chooseExpiry, describeExpiryChange, hasSameExpiry, TtlForm } from "./key-expiry.tsx";
+import { Editor, editOf, type KeyDraft, keySlot } from "./editor.tsx";
+import {
+  chooseExpiry,
+  describeExpiryChange,
+  hasSameExpiry,
+  TtlForm,
+  ttlSlot,
+} from "./key-expiry.tsx";
 import { navigate, route, routeTo, routeToKey } from "./route.ts";
 import {
   canWrite,
@@ -82,8 +88,9 @@ async function readKey(read: Read, name: string, previous: KeyState | null): Pro
 
 export function KeyDetail({ name }: { readonly name: string }) {
   const loaded = useLoaded<KeyState>((read, previous) => readKey(read, name, previous), [name]);
-  const [isEditing, setIsEditing] = useState(drafts.has(name));
-  const [isSettingTtl, setIsSettingTtl] = useState(false);
+  const { draft } = keySlot(name);
+  const isEditing = draft !== undefined;
+  const ttlDraft = ttlSlot(name).draft;
   const [isAsStored, setIsAsStored] = useState(false);
   const { isBusy, run } = useAction();
   const current = loaded.value?.current ?? null;
@@ -91,7 +98,8 @@ export function KeyDetail({ name }: { readonly name: string }) {
   const deletion = loaded.value?.deletion;
   const refusal = current === null ? explainReserved(name) : null;
   const isWritable = loaded.value !== null && canWrite(name) && refusal === null;
-  useShortcuts({ e: isWritable ? () => setIsEditing(true) : undefined });
+  const edit = (): void => void keySlot(name).open(editOf(current));
+  useShortcuts({ e: isWritable ? edit : undefined });
   const remove = async ({ revision }: StoredValue): Promise<void> => {
     const title = (
       <>
@@ -130,24 +138,25 @@ export function KeyDetail({ name }: { readonly name: string }) {
           ) : null}
           {isEditing ? (
             <Editor
+              key={draft.serial}
               name={name}
+              draft={draft}
               current={current}
               deletedAt={deletion?.changedAt}
-              onClose={() => setIsEditing(false)}
             />
           ) : (
             <>
               <div class="actions">
                 {isWritable ? (
-                  <button type="button" class="primary" onClick={() => setIsEditing(true)}>
+                  <button type="button" class="primary" onClick={edit}>
                     {current === null ? "Create" : "Edit"}
                   </button>
                 ) : null}
                 {isWritable && current !== null ? (
                   <button
                     type="button"
-                    aria-expanded={isSettingTtl}
-                    onClick={() => setIsSettingTtl(!isSettingTtl)}
+                    aria-expanded={ttlDraft !== undefined}
+                    onClick={() => ttlDraft?.discard() ?? ttlSlot(name).open({ text: "" })}
                   >
                     TTL
                   </button>
@@ -173,8 +182,8 @@ export function KeyDetail({ name }: { readonly name: string }) {
                   </button>
                 ) : null}
               </div>
-              {isSettingTtl && current !== null ? (
-                <TtlForm name={name} current={current} onClose={() => setIsSettingTtl(false)} />
+              {ttlDraft !== undefined && current !== null ? (
+                <TtlForm name={name} current={current} draft={ttlDraft} />
               ) : null}
               {current === null ? null : <Value value={current.value} isAsStored={isAsStored} />}
             </>
@@ -258,23 +267,17 @@ function Export({ name, value }: { readonly name: string; readonly value: Uint8A
   );
 }
 
-export function NewKey({
-  folder,
-  onClose,
-}: {
-  readonly folder: string;
-  readonly onClose: () => void;
-}) {
+export function NewKey({ draft }: { readonly draft: KeyDraft }) {
+  const { typed, folder } = draft.content.newName!;
   const start = formatKey(folder);
-  const [typed, setTyped] = useState(drafts.get("")?.typedName ?? start);
   // The folder name may not be valid UTF-8, so its original bytes are kept. Only the text typed
   // after the folder name is encoded.
   const name = typed.startsWith(start) ? folder + toKey(typed.slice(start.length)) : toKey(typed);
   const field = useRef<HTMLInputElement>(null);
   useLayoutEffect(() => field.current!.focus(), []);
-  const close = (isSaved: boolean): void => {
-    onClose();
-    if (isSaved) navigate(routeToKey(name));
+  const showSavedKey = (): void => {
+    // A late reply must not take the user away from another screen.
+    if (field.current?.isConnected) navigate(routeToKey(name));
   };
   return (
     <section class="panel detail" aria-labelledby="key-title">
@@ -283,9 +286,9 @@ export function NewKey({
       </header>
       <Editor
         name={name === folder ? "" : name}
-        newName={{ typed, isChanged: typed !== start }}
+        draft={draft}
         current={null}
-        onClose={close}
+        onSaved={showSavedKey}
       >
         {(onKeyDown) => (
           <input
@@ -297,7 +300,10 @@ export function NewKey({
             autocapitalize="off"
             spellcheck={false}
             value={typed}
-            onInput={(event) => setTyped(event.currentTarget.value)}
+            readOnly={draft.isSaving}
+            onInput={(event) =>
+              draft.edit({ newName: { typed: event.currentTarget.value, folder } })
+            }
             onKeyDown={onKeyDown}
           />
         )}

@@ -2,34 +2,50 @@
  * Key expiry in the web UI: the form that sets or removes a TTL, and the choice of expiry when an
  * old version is restored or a deleted key is created again.
  */
-import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useRef } from "preact/hooks";
 import { explainDuration, parseDuration } from "../../base/duration.ts";
 import {
   type KeyExpiry,
   type KeyMetadata,
   noLease,
   type StoredValue,
+  storeLimits,
 } from "../../operations/command.ts";
 import { isValidTtl } from "../../operations/validation.ts";
 import { askForConfirmation, askToChoose, type Choice } from "../components/confirmation.tsx";
+import { type Draft, DraftSlot } from "../drafts.ts";
 import { formatDateTime, formatSpan } from "../format.ts";
 import { remainingMsOf } from "../model/lock-list.ts";
 import { expectReply } from "../model/reader.ts";
-import { Declined, useAction } from "./controls.tsx";
-import { concurrentChangeError, replaceValue, send } from "./store.ts";
+import { CancelButton, Declined, useSave } from "./controls.tsx";
+import { canReadAll, concurrentChangeError, replaceValue, send } from "./store.ts";
+
+type TypedTtl = { readonly text: string };
+
+export const ttlSlot = (name: string): DraftSlot<TypedTtl> => new DraftSlot("TTL", name);
+
+/** Explains why `text` is not a valid TTL. */
+function explainTtl(text: string): string {
+  if ((parseDuration(text) ?? 0) > storeLimits.leaseMsMax)
+    return `A TTL can be at most ${formatSpan(storeLimits.leaseMsMax)}.`;
+  const problem = explainDuration(text);
+  return problem === null
+    ? `Enter a duration with a unit, from 100ms to ${formatSpan(storeLimits.leaseMsMax)}.`
+    : `No duration: ${problem}.`;
+}
 
 export function TtlForm(props: {
   readonly name: string;
   readonly current: StoredValue;
-  readonly onClose: () => void;
+  readonly draft: Draft<TypedTtl>;
 }) {
-  const { name, current, onClose } = props;
-  const [text, setText] = useState("");
-  const { isBusy, run } = useAction();
+  const { name, current, draft } = props;
+  const { text } = draft.content;
+  const { isSaving } = draft;
+  const run = useSave(draft);
   const field = useRef<HTMLInputElement>(null);
   useLayoutEffect(() => field.current!.focus(), []);
   const ttlMs = parseDuration(text) ?? 0;
-  const problem = explainDuration(text);
   const save = async (expiry: KeyExpiry | null): Promise<void> => {
     const question = {
       title: `Detach the key from lease ${current.lease}?`,
@@ -41,7 +57,7 @@ export function TtlForm(props: {
     await run(async () => {
       if ((await replaceValue(name, current.value, current, expiry)) === null)
         throw concurrentChangeError();
-      onClose();
+      draft.close();
       return expiry === null
         ? "The key will be kept until it is deleted."
         : `The key expires in ${text.trim()}.`;
@@ -49,13 +65,17 @@ export function TtlForm(props: {
   };
   const onSubmit = (event: Event): void => {
     event.preventDefault();
-    if (isValidTtl(ttlMs) && !isBusy) void save({ kind: "ttl", ttlMs });
+    if (isValidTtl(ttlMs) && !isSaving) void save({ kind: "ttl", ttlMs });
   };
   return (
     <form
       class="actions"
       onSubmit={onSubmit}
-      onKeyDown={(event) => event.key === "Escape" && onClose()}
+      onKeyDown={(event) => {
+        if (event.key !== "Escape") return;
+        event.preventDefault();
+        void draft.discard();
+      }}
     >
       <input
         ref={field}
@@ -66,25 +86,20 @@ export function TtlForm(props: {
         autocapitalize="off"
         spellcheck={false}
         value={text}
-        onInput={(event) => setText(event.currentTarget.value)}
+        readOnly={isSaving}
+        onInput={(event) => draft.edit({ text: event.currentTarget.value })}
       />
-      <button type="submit" class="primary" disabled={isBusy || !isValidTtl(ttlMs)}>
+      <button type="submit" class="primary" disabled={isSaving || !isValidTtl(ttlMs)}>
         Set the TTL
       </button>
       {current.lease === noLease ? null : (
-        <button type="button" disabled={isBusy} onClick={() => save(null)}>
+        <button type="button" disabled={isSaving} onClick={() => save(null)}>
           Remove the TTL
         </button>
       )}
-      <button type="button" onClick={onClose}>
-        Cancel
-      </button>
+      <CancelButton draft={draft} onClick={() => draft.discard()} />
       {text.trim() === "" || isValidTtl(ttlMs) ? null : (
-        <span class="note">
-          {problem === null
-            ? "Enter a duration with a unit, at least 100ms."
-            : `No duration: ${problem}.`}
-        </span>
+        <span class="note">{explainTtl(text)}</span>
       )}
     </form>
   );
@@ -95,7 +110,7 @@ type ExpiryChoice = Choice & { readonly expiry: KeyExpiry | null | undefined };
 
 const noExpiry: ExpiryChoice = { label: "Never expire", expiry: null };
 
-const describeExpiry = ({ lease, expiresAt }: KeyMetadata): string => {
+export const describeExpiry = ({ lease, expiresAt }: KeyMetadata): string => {
   if (lease === noLease) return "no expiry";
   return expiresAt === undefined ? `lease ${lease}` : `a TTL until ${formatDateTime(expiresAt)}`;
 };
@@ -133,6 +148,9 @@ export async function chooseExpiry(
     return undefined;
   const old = await oldExpiryOf(version);
   const hasExpired = old === null && version.lease !== noLease;
+  // The nodes do not report a lease that also holds a key that the user may not read.
+  const isKnown = version.expiresAt !== undefined || canReadAll("");
+  const fate = isKnown ? "has expired" : "has expired or also holds keys that you cannot read";
   const kept = { label: "Keep the current expiry", expiry: undefined };
   const choices = [
     current === null || current.lease === noLease ? null : kept,
@@ -140,7 +158,7 @@ export async function chooseExpiry(
     noExpiry,
   ].filter((choice) => choice !== null);
   const text = [
-    `The earlier value had ${describeExpiry(version)}${hasExpired ? ", which has expired" : ""}.`,
+    `The earlier value had ${describeExpiry(version)}${hasExpired ? `, which ${fate}` : ""}.`,
     current === null ? "" : `The key now has ${describeExpiry(current)}.`,
     version.lease !== noLease && version.expiresAt === undefined
       ? "If the key belongs to a lock and never expires, it blocks that lock."

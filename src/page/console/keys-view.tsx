@@ -4,7 +4,9 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { errorMessage } from "../../base/error.ts";
+import { noRevision } from "../../base/ids.ts";
 import { noLease } from "../../operations/command.ts";
+import { intersect, prefixInterval } from "../../operations/rights.ts";
 import { Name, ValuePreview } from "../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, toKey, upperFirst } from "../format.ts";
 import { readUntil, useLoaded } from "../loading.ts";
@@ -16,13 +18,14 @@ import {
   searchLimits,
   searchNames,
 } from "../model/name-search.ts";
-import { countKeys, readLatestVersion } from "../model/reader.ts";
+import { countKeys, expectReply } from "../model/reader.ts";
 import { exampleLine } from "../state.ts";
 import { Link, Pager, ReadingState, useShortcuts } from "./controls.tsx";
+import { editOf, newKeySlot } from "./editor.tsx";
 import { KeyDetail, NewKey } from "./key-detail.tsx";
 import { Scope } from "./named-keys-view.tsx";
 import { navigate, type Route, route, routeTo } from "./route.ts";
-import { canRead, canWrite, liveCluster } from "./store.ts";
+import { canRead, canReadAll, canWrite, liveCluster } from "./store.ts";
 
 /** Debounce delay between the last keystroke and the start of a search. */
 const typingMs = 150;
@@ -45,8 +48,11 @@ const prefixOf = ({ folder, find }: Route): string =>
 
 export function KeysView() {
   const place = route.value;
-  const [isNew, setIsNew] = useState(false);
-  useEffect(() => setIsNew(false), [place.name]);
+  const { draft } = newKeySlot();
+  // A selected key takes the place of the form, whose draft is kept.
+  const [formAt, setFormAt] = useState("");
+  useEffect(() => setFormAt(""), [place.name]);
+  const isNew = draft !== undefined && formAt === place.name;
   const browser = useRef<HTMLElement>(null);
   const move = (step: 1 | -1): void => {
     const stops = [...browser.current!.querySelectorAll<HTMLElement>("input, a.row")];
@@ -56,7 +62,12 @@ export function KeysView() {
   };
   const up = (): void =>
     navigate(folderRoute(place.find === "" ? parentOf(place.folder) : place.folder));
-  const create = liveCluster().permissions.writes ? () => setIsNew(true) : undefined;
+  const openForm = (): void => {
+    const { folder } = place;
+    newKeySlot().open({ ...editOf(null), newName: { typed: formatKey(folder), folder } });
+    setFormAt(place.name);
+  };
+  const create = liveCluster().permissions.writes ? openForm : undefined;
   useShortcuts({
     j: () => move(1),
     k: () => move(-1),
@@ -82,7 +93,7 @@ export function KeysView() {
           <Path folder={place.folder} />
           {create === undefined ? null : (
             <button type="button" onClick={create}>
-              New key
+              {draft === undefined || isNew ? "New key" : "New key (unsaved)"}
             </button>
           )}
         </header>
@@ -91,7 +102,7 @@ export function KeysView() {
         <Listing place={place} />
       </section>
       {isNew ? (
-        <NewKey folder={place.folder} onClose={() => setIsNew(false)} />
+        <NewKey key={draft.serial} draft={draft} />
       ) : place.name === "" ? (
         <Shortcuts />
       ) : (
@@ -184,7 +195,7 @@ function Listing({ place }: { readonly place: Route }) {
         )}
         {page === null ? null : <Rows rows={page.rows} folder={page.folder} />}
         {isEmpty && find === "" && isCurrent ? <NoKeys folder={folder} /> : null}
-        {find === "" ? null : <DeletedKeys place={place} />}
+        {find === "" ? null : <DeletedKeys place={place} isEmpty={isEmpty} />}
         {find === "" || page === null ? null : (
           <Matches
             key={`${folder}\u0100${find}`}
@@ -217,22 +228,33 @@ function Listing({ place }: { readonly place: Route }) {
 }
 
 /** Shows the deleted keys that the search text names, in full or relative to the folder. */
-function DeletedKeys({ place }: { readonly place: Route }) {
+function DeletedKeys({ place, isEmpty }: { readonly place: Route; readonly isEmpty: boolean }) {
   const { folder, find } = place;
   const { value, isCurrent } = useLoaded(
     async (read) => {
       const names = [...new Set([folder + find, find])].filter(canRead);
-      const versions = await Promise.all(names.map((name) => readLatestVersion(read, name)));
-      return names.filter((_, at) => versions[at]?.value === null);
+      const readHistory = async (key: string) =>
+        expectReply(await read({ kind: "history", key, before: noRevision, limit: 1 }), "history");
+      const histories = await Promise.all(names.map(readHistory));
+      const deleted = names.filter((_, at) => histories[at]!.items[0]?.value === null);
+      return { deleted, compacted: histories[0]?.compacted ?? noRevision };
     },
     [folder, find],
   );
-  if (!isCurrent || !value?.length) return null;
+  if (!isCurrent || value === null) return null;
+  const { deleted, compacted } = value;
+  if (deleted.length === 0)
+    return isEmpty && compacted > 1 ? (
+      <p class="note other-places">
+        Keys that were deleted before revision {formatNumber(compacted)} cannot be found, because
+        their history has been compacted.
+      </p>
+    ) : null;
   return (
     <section class="matches">
       <h3>Deleted keys with this name</h3>
       <ul>
-        {value.map((name) => (
+        {deleted.map((name) => (
           <li key={name}>
             <Link class="row" to={{ ...place, name }} isCurrent={name === place.name}>
               <Name name={name} />
@@ -253,10 +275,21 @@ function describePage({ rows, total, before }: FolderPage): string {
   return `${formatNumber(before + 1)} to ${formatNumber(before + shown)} of ${formatCount(total, "key")}`;
 }
 
+function describeEmptyFolder(folder: string): string {
+  if (!canReadAll(folder)) return "There are no keys here that your key can read.";
+  return folder === "" ? "There are no keys yet." : "This folder has no keys.";
+}
+
 function NoKeys({ folder }: { readonly folder: string }) {
+  if (intersect(liveCluster().rights.read, [prefixInterval(folder)]).length === 0)
+    return (
+      <div class="empty">
+        <strong>Your key cannot read this folder.</strong>
+      </div>
+    );
   return (
     <div class="empty">
-      <strong>{folder === "" ? "There are no keys yet." : "This folder has no keys."}</strong>
+      <strong>{describeEmptyFolder(folder)}</strong>
       {canWrite(folder) ? (
         <p>
           Choose “New key”, or run{" "}

@@ -13,7 +13,7 @@ import {
   putOperation,
   type Reply,
 } from "../../operations/command.ts";
-import { covers, keyInterval } from "../../operations/rights.ts";
+import { covers, keyInterval, prefixInterval } from "../../operations/rights.ts";
 import type { LiveCluster } from "../live/live-cluster.ts";
 import { expectReply } from "../model/reader.ts";
 import { source } from "../state.ts";
@@ -33,6 +33,9 @@ export const canWrite = (key: string): boolean =>
 
 export const canRead = (key: string): boolean =>
   covers(liveCluster().rights.read, keyInterval(key));
+
+export const canReadAll = (prefix: string): boolean =>
+  covers(liveCluster().rights.read, prefixInterval(prefix));
 
 export const send = async (operation: Operation): Promise<Reply> =>
   (await liveCluster().requests.send(operation, {})).reply;

@@ -22,10 +22,11 @@ export function TextField(props: {
   readonly label?: string;
   readonly text: string;
   readonly takesFocus: boolean;
+  readonly isReadOnly: boolean;
   readonly onChange: (text: string) => void;
   readonly onKeyDown: (event: KeyboardEvent) => void;
 }) {
-  const { label = "Value", text, takesFocus, onChange, onKeyDown } = props;
+  const { label = "Value", text, takesFocus, isReadOnly, onChange, onKeyDown } = props;
   const [place, setPlace] = useState<Place>(() => ({
     ...partFrom(text, 0),
     earlier: [],
@@ -51,6 +52,7 @@ export function TextField(props: {
     return whole;
   };
   const onPaste = (event: ClipboardEvent): void => {
+    if (isReadOnly) return;
     const pasted = event.clipboardData?.getData("text/plain").replace(/\r\n?/g, "\n") ?? "";
     if (pasted.length <= partLimits.characters && lineAt(pasted, pasted.length) <= partLimits.lines)
       return;
@@ -98,6 +100,7 @@ export function TextField(props: {
           {isMissing ? <span class="error">Not found.</span> : null}
           <button
             type="button"
+            disabled={isReadOnly}
             onClick={() => select(replace({ from: 0, to: text.length }, ""), { from: 0, to: 0 })}
           >
             Clear all parts
@@ -113,6 +116,7 @@ export function TextField(props: {
           shown.length > 2000 ? 20 : Math.min(20, Math.max(5, shown.split("\n", 20).length + 1))
         }
         value={shown}
+        readOnly={isReadOnly}
         onKeyDown={onKeyDown}
         onPaste={onPaste}
         onInput={({ currentTarget: { value, selectionEnd } }) => {

@@ -30,6 +30,8 @@ type Listeners = {
   readonly onUpdate: () => void;
   /** Called when the key that the user signed in with is no longer accepted. */
   readonly onEnded: (reason: string) => void;
+  /** Called when another store has replaced the one whose revisions are on screen. */
+  readonly onReplaced: () => void;
 };
 
 const noLongerAccepted =
@@ -74,13 +76,15 @@ export class LiveCluster implements ClusterSource {
    */
   readonly #linkKey: string | null;
   readonly #onUpdate: () => void;
+  readonly #onReplaced: () => void;
+  readonly #closing = new AbortController();
   /**
    * Estimated offset from `performance.now()` to the server's clock. The estimate comes from the
    * server message that arrived with the lowest network delay so far.
    */
   #clockOffsetMs = Number.NEGATIVE_INFINITY;
 
-  constructor(session: Session, { onUpdate, onEnded }: Listeners) {
+  constructor(session: Session, { onUpdate, onEnded, onReplaced }: Listeners) {
     const { key, self, requests, nodes, controlsProcesses, linkKey, dataFolder, hasCaches } =
       session;
     const isOperator = self.role === "operator";
@@ -96,27 +100,32 @@ export class LiveCluster implements ClusterSource {
       processes: isOperator && controlsProcesses,
     };
     this.#onUpdate = onUpdate;
+    this.#onReplaced = onReplaced;
     if (nodes === null) this.#readFeed(onEnded);
     else this.#observe(nodes, onEnded);
+  }
+
+  /** Stops following the cluster. */
+  close(): void {
+    this.#closing.abort();
   }
 
   readonly now = (): number =>
     Number.isFinite(this.#clockOffsetMs) ? performance.now() + this.#clockOffsetMs : 0;
 
   #add({ faults, ...message }: FeedLine): void {
+    if (this.#closing.signal.aborted) return;
     if (faults !== undefined) this.recording.faults = faults;
     this.#clockOffsetMs = Math.max(this.#clockOffsetMs, message.at - performance.now());
     this.recording.add(message);
     const id = storeLedBy(message);
     this.#storeId ||= id;
     if (id === noStore || id === this.#storeId) return;
-    // If the first store still has a leader, the nodes have split into separate clusters. Reloading
-    // would never end, and would hide the diagnosis.
+    // If the first store still has a leader, the nodes have split into separate clusters. Starting
+    // over would never end, and would hide the diagnosis.
     const latest = messagesAt(this.recording, Number.POSITIVE_INFINITY);
     if (latest.some((other) => storeLedBy(other) === this.#storeId)) return;
-    // The store has been replaced. The revisions in every view and in the recording refer to the
-    // old store, so reload the page.
-    location.reload();
+    this.#onReplaced();
   }
 
   /**
@@ -146,14 +155,18 @@ export class LiveCluster implements ClusterSource {
     const ask = (): void => void observer.observe();
     const timer = setInterval(ask, observing.pauseMs);
     ask();
-    for (;;) {
+    const { signal } = this.#closing;
+    signal.addEventListener("abort", () => {
+      clearInterval(timer);
+      observer.close();
+    });
+    while (!signal.aborted) {
       const error = await askSelf(this.requests).then(
         () => null,
         (reason: unknown) => reason,
       );
-      if (hasCode(error, "not-permitted")) {
-        clearInterval(timer);
-        observer.close();
+      if (hasCode(error, "not-permitted") && !signal.aborted) {
+        this.close();
         return onEnded(errorMessage(error));
       }
       await new Promise((resolve) => setTimeout(resolve, observing.pauseMs));
@@ -161,9 +174,10 @@ export class LiveCluster implements ClusterSource {
   }
 
   async #readFeed(onEnded: Listeners["onEnded"]): Promise<void> {
-    for (;;) {
+    const { signal } = this.#closing;
+    while (!signal.aborted) {
       try {
-        const response = await fetchWithKey("feed", { key: this.#key });
+        const response = await fetchWithKey("feed", { key: this.#key, signal });
         if (response.status === 401) return onEnded(noLongerAccepted);
         if (!response.ok || response.body === null) throw new Error(await errorOf(response));
         // The server's feed begins by replaying the nodes' entire retained history, so start a new

@@ -29,7 +29,11 @@ export type Session = Omit<PageSession, "role"> & {
    * named key.
    */
   readonly nodes: ClientTarget | null;
+  readonly close: () => void;
 };
+
+/** The sign-in failed for a reason that says nothing about the key. */
+export class Unavailable extends Error {}
 
 const notAccepted =
   "the cluster does not accept this key: it is incomplete, is no longer valid, or belongs to another cluster";
@@ -78,18 +82,21 @@ async function openNamed(key: string): Promise<Session> {
       nodes: target,
       controlsProcesses: false,
       linkKey: null,
+      close: () => calls.close(),
     };
   } catch (error) {
     calls.close();
-    throw errorMessage(error).includes(otherSecretText) ? new Error(notAccepted) : error;
+    if (errorMessage(error).includes(otherSecretText)) throw new Error(notAccepted);
+    throw hasCode(error, "not-permitted") ? error : new Unavailable(errorMessage(error));
   }
 }
 
 async function openRole(key: string): Promise<Session> {
   const response = await fetchWithKey("session", { key }).catch(() => {
-    throw new Error("the server is not responding");
+    throw new Unavailable("the server is not responding");
   });
   if (response.status === 401) throw new Error(notAccepted);
+  if (response.status >= 500) throw new Unavailable(await errorOf(response));
   if (!response.ok) throw new Error(await errorOf(response));
   const { role: given, ...session } = (await response.json()) as PageSession;
   const role = given ?? "reader";
@@ -99,16 +106,17 @@ async function openRole(key: string): Promise<Session> {
   // If the WebSocket connection to the nodes fails, fall back to HTTP requests through the gateway.
   // This happens if the user signed in with the token from a `cluster up` link, which the nodes do
   // not accept. It also happens behind a proxy that does not forward WebSockets.
-  const requests = await connectToNodes(key).then(
-    ({ calls }) => calls,
-    (error) => (error instanceof BoatError ? throughGateway(key) : Promise.reject(error)),
+  const calls = await connectToNodes(key).then(
+    (connection) => connection.calls,
+    (error) => (error instanceof BoatError ? null : Promise.reject(error)),
   );
   return {
     ...session,
     key,
     self: { role, name: null, grants, expiresAt: null },
     hasCaches: true,
-    requests,
+    requests: calls ?? throughGateway(key),
     nodes: null,
+    close: () => calls?.close(),
   };
 }

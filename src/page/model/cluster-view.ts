@@ -77,7 +77,10 @@ export function nodeAt(track: NodeTrack, at: number): NodeView {
 }
 
 export function clusterAt(recording: Recording, at: number): ClusterView {
-  const nodes = recording.nodes.map((track) => nodeAt(track, at));
+  // A node whose messages have ended while other messages continue has been removed.
+  const nodes = recording.nodes
+    .filter((track) => !track.hasEnded(Math.min(at, recording.end)))
+    .map((track) => nodeAt(track, at));
   const leaders = nodes.filter(({ role, error }) => role === "leader" && error === null);
   const [leader = null] = leaders.sort((a, b) => b.term - a.term);
   const term = Math.max(0, ...nodes.map((node) => node.term));

@@ -85,3 +85,12 @@ export const headline = (page: Page, text: RegExp): Promise<void> =>
 
 export const button = (page: Page, name: string | RegExp) =>
   page.getByRole("button", { name, exact: true });
+
+/** Clicks "Copy link" in a browser without a clipboard, and returns the link that is shown instead. */
+export async function copyLink(page: Page): Promise<string> {
+  await page.evaluate("void Object.defineProperty(navigator, 'clipboard', { value: undefined })");
+  await button(page, "Copy link").click();
+  const link = await page.getByRole("dialog").locator("code").innerText();
+  await page.getByRole("dialog").getByRole("button", { name: "Close" }).click();
+  return link;
+}

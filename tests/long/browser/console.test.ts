@@ -389,7 +389,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     expect(await queue.get("copy")).toMatchObject({ data, ...options, state: "waiting" });
 
     await button(page, "Copy").click();
-    await submit({}, "waitingPerGroup limit of 2");
+    await submit({}, "“Waiting per group” limit of 2");
     await button(page, "Add job").click();
     await submit({ Data: "{to: 1}" }, "not valid JSON");
     await submit({ Data: "9007199254740993" }, "too large to be exact");
@@ -419,6 +419,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
       "failed",
     ]);
     await editor.press("Escape");
+    await answer("Discard");
     await page.locator(":focus", { hasText: "Add job" }).waitFor();
     await button(page, "Edit and retry").click();
     await editor.fill((await editor.inputValue()).replace("=x", "=y"));
@@ -604,7 +605,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
       await route.fulfill({ body: "" });
     });
     await answer(/^Expire in/);
-    await page.getByText(/^Saved at revision/).waitFor();
+    await page.getByText(/^The save got no reply, but the key has its value/).waitFor();
     await page.unrouteAll({ behavior: "wait" });
     expect(await boat.ttl("session")).toBeGreaterThan(0);
     await button(page, "New key").click();
@@ -709,7 +710,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await page.locator(".backup", { hasText: /\d s old.*No keys have changed since/ }).waitFor();
   });
 
-  test("a tab shows the sign-in form after the cluster has restarted with a new link", async () => {
+  test("a tab shows the sign-in form after the cluster has restarted with a new link, and keeps its draft", async () => {
     const options = { size: 1, basePort: basePort + 5 };
     const other = `http://127.0.0.1:${options.basePort - 1}/`;
     let restarted = await RealCluster.up(options);
@@ -718,13 +719,15 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     const tab = await browser.open(`${linkOf()}&view=keys`, {
       allowed: RegExp(`^(data:|${other})`),
     });
-    await button(tab, "New key").waitFor();
+    await button(tab, "New key").click();
+    await tab.getByLabel("Value").fill("a draft");
     await restarted.runClusterCommand("down");
     restarted = await RealCluster.up({ ...options, folder: restarted.folder });
     await tab.getByText("The cluster no longer accepts your key").waitFor();
+    await tab.getByText("This tab has unsaved edits.").waitFor();
     await tab.getByLabel("Key", { exact: true }).fill(linkOf());
     await tab.keyboard.press("Enter");
-    await button(tab, "New key").waitFor();
+    expect(await tab.getByLabel("Value").inputValue()).toBe("a draft");
     await tab.close();
     for (const problem of browser.problems.splice(0))
       expect(problem).toMatch(/net::ERR_|status of (401|503)/);

@@ -9,7 +9,7 @@ import {
   steadyLeaderFlag,
 } from "../../support/harness/real-cluster.ts";
 import { step } from "../../support/harness/step.ts";
-import { button, headline, lacksChromium, TestBrowser } from "./browser.ts";
+import { button, copyLink, headline, lacksChromium, TestBrowser } from "./browser.ts";
 
 const basePort = await freePorts();
 const address = `http://127.0.0.1:${basePort - 1}/`;
@@ -84,11 +84,11 @@ describe.skipIf(lacksChromium())("the web UI of a real cluster", () => {
     const leader = await cluster.leader();
     await button(page, `Pause node ${leader}`).click();
     await button(page, `Resume node ${leader}`).waitFor();
-    await button(page, "Copy link").click();
-    await page.waitForURL(/#at=\d+&key=/);
+    const copied = await copyLink(page);
+    expect(copied).toMatch(/#at=\d+&key=/);
     await button(page, `Resume node ${leader}`).click();
     await headline(page, healthy);
-    const linked = await open(new URL(page.url()).hash);
+    const linked = await open(new URL(copied).hash);
     await headline(linked, new RegExp(`node ${leader} does not respond \\(paused\\)`));
     await linked.locator(`.node-row[data-node="${leader}"]`, { hasText: "paused" }).waitFor();
     await linked.locator(".leaders span").nth(1).waitFor({ state: "attached" });
@@ -139,6 +139,24 @@ describe.skipIf(lacksChromium())("the web UI of a real cluster", () => {
     await page.close();
   });
 
+  test("the operator stays signed in after copying a link, reloading, and opening that link", async () => {
+    const page = await openAsOperator();
+    await headline(page, healthy);
+    const copied = await copyLink(page);
+    await page.reload();
+    await button(page, "Kill the leader").waitFor();
+    await page.goto(copied);
+    await button(page, "Now").click();
+    await button(page, "Kill the leader").waitFor();
+    expect(page.url()).toBe(`${address}#view=cluster`);
+    const slider = page.getByRole("slider");
+    await slider.press("ArrowLeft");
+    const before = Number(await slider.inputValue());
+    await slider.press("ArrowLeft");
+    expect(before - Number(await slider.inputValue())).toBeGreaterThan(5);
+    await page.close();
+  });
+
   test("lets an operator inject faults into the cluster", async () => {
     await step(
       "a leader is killed with a click, and the web UI explains the election",
@@ -180,12 +198,10 @@ describe.skipIf(lacksChromium())("the web UI of a real cluster", () => {
         await page.locator(".summary", { hasText: /^Committed after .* had it on disk/ }).waitFor();
         expect(await page.locator(".way tbody tr").count()).toBe(3);
 
-        await button(page, "Copy link").click();
-        await page.waitForURL(/#at=\d+&key=/);
-        const moment = await open(new URL(page.url()).hash);
+        const moment = await open(new URL(await copyLink(page)).hash);
         await headline(moment, /^Node \d is the leader/);
         await button(moment, "Now").click();
-        expect(moment.url()).not.toContain("key");
+        expect(moment.url()).not.toMatch(/key|at=/);
         expect(await button(moment, /^(Kill|Stop|Put|Elect)/).count()).toBe(0);
 
         const withoutKey = await open("");

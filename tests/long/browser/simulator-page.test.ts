@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { buildPage } from "../../../scripts/build/pages.ts";
-import { button, headline, lacksChromium, TestBrowser } from "./browser.ts";
+import { button, copyLink, headline, lacksChromium, TestBrowser } from "./browser.ts";
 
 /** Returns the text of the nodes without their election timers, which change with each report. */
 const nodesText = async (page) =>
@@ -65,8 +65,7 @@ describe.skipIf(lacksChromium())("the simulator's web UI", () => {
       ),
     );
     await page.locator(".playback .run", { hasText: "Pause" }).click();
-    await button(page, "Copy link").click();
-    const [text, address] = [await nodesText(page), page.url()];
+    const [text, address] = [await nodesText(page), await copyLink(page)];
     await page.close();
     const other = await open(new URL(address).hash.slice(1));
     expect(await nodesText(other)).toBe(text);

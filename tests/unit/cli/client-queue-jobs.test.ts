@@ -221,8 +221,20 @@ test("`show` reports which running limit is holding jobs back", async () => {
   expect(await reason()).toBe(ofGroups);
   await queue.setLimits({ runningPerGroup: 1 });
   expect(await reason()).toBe(ofGroups);
+  await queue.pause({ group: "other" });
+  await queue.add(0, { group: "other" });
+  expect(await reason()).toBe(ofGroups.replace("has reached", "is paused or has reached"));
   await queue.setLimits({ running: 1, runningPerGroup: 1 });
   expect(await reason()).toBe("the queue's limit on running jobs has been reached");
+});
+
+test("`show` and `ls` report a schedule that is overdue because there is no worker", async () => {
+  await t.boat.queue("mail").repeat("digest", 0, { everyMs: 1000 });
+  const run = await commandLine();
+  expect((await run("ls")).stdout).not.toContain("no worker");
+  await t.cluster.advance(5000);
+  expect((await run("show mail")).stdout).toContain("1 schedule is overdue.");
+  expect((await run("ls")).stdout).toContain("mail  (no worker)");
 });
 
 const slow = { jobs: 1, windowMs: 60_000 };

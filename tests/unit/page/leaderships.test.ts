@@ -36,3 +36,14 @@ test("the voters are the nodes whose votes the winner counted, sorted numericall
   );
   expect(explainElection(voted, leaderships(voted)[0], null).voters).toEqual([2, 10]);
 });
+
+test("a removed node leaves the view, but the nodes stay if all messages end", () => {
+  const follower = { role: "follower", term: 1, leader: 1 };
+  const shrunk = recordingOf(
+    stateMessage(2, 0, follower),
+    stateMessage(3, 0, follower),
+    feedMessage(3, 20_000),
+  );
+  const idsAt = (at: number) => clusterAt(shrunk, at).nodes.map(({ id }) => id);
+  expect([0, 20_000, 60_000].map(idsAt)).toEqual([[2, 3], [3], [3]]);
+});

@@ -15,11 +15,11 @@ afterEach(() => {
   delete globalThis.location;
 });
 
-function connect(requests = {}, session = {}) {
+function connect(requests = {}, session = {}, listeners = {}) {
   const self = { role: "operator", grants: [{ prefix: "", mode: "write" }] };
   return new LiveCluster(
     { key: "key", self, requests, nodes: null, ...session },
-    { onUpdate() {} },
+    { onUpdate() {}, ...listeners },
   );
 }
 
@@ -89,13 +89,12 @@ test("reads are stale only while the leader is not responding", async () => {
   }
 });
 
-test("the page reloads when the store is replaced, but not while two stores have a leader", async () => {
+test("the web UI starts over when the store is replaced, but not while two stores have a leader", async () => {
   let feed: ReadableStreamDefaultController;
   let reloads = 0;
-  location.reload = () => reloads++;
   const body = new ReadableStream({ start: (controller) => (feed = controller) });
   stub(globalThis, "fetch", async () => ({ ok: true, body }));
-  connect();
+  connect({}, {}, { onReplaced: () => reloads++ });
   const report = async (node: number, at: number, role: string, id: number) => {
     const identity = `(identity (id "${id}"))`;
     const status = `(node ${node} (role ${role}) (term 1) (commit 1) (log (last 1)) ${identity})`;

@@ -20,6 +20,7 @@ import {
 } from "../../../gateway/certificates.ts";
 import type { ControlAction, Faults } from "../../../gateway/control-action.ts";
 import type { GatewayMessage } from "../../../gateway/gateway-process.ts";
+import { refusalMessages } from "../../../node/join.ts";
 import { garbageCollector } from "../../../platform/garbage-collector.ts";
 import { loopbackHost } from "../../../platform/local-hosts.ts";
 import { memoryLimitBytes } from "../../../platform/resources.ts";
@@ -239,7 +240,7 @@ async function executeControl(
   throw new OperatorError({
     code: "not-transferred",
     message: `node ${action.node} is not the leader`,
-    reason: result.reason ?? "no leader responds",
+    reason: result.reason == null ? "no leader responds" : refusalMessages[result.reason],
     suggestions: [{ command: "cluster status" }],
     exitCode: exitCodes.notApplied,
   });

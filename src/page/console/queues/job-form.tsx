@@ -1,5 +1,4 @@
 /** Form for adding a new job or a copy of a job, and for correcting and retrying a failed job. */
-import { useState } from "preact/hooks";
 import { parseDuration } from "../../../base/duration.ts";
 import { getStoredJob } from "../../../library/queue/job-lookup.ts";
 import { dataTextOf, parseDataText } from "../../../library/queue/job-text.ts";
@@ -13,21 +12,22 @@ import {
 import type { Scheduled } from "../../../library/transaction.ts";
 import { systemRandom } from "../../../platform/system.ts";
 import { Name } from "../../components/stored-text.tsx";
+import { type Draft, DraftSlot } from "../../drafts.ts";
 import { toKey, upperFirst } from "../../format.ts";
 import { indentJson } from "../../model/value-text.ts";
-import { useAction } from "../controls.tsx";
+import { CancelButton, report, useSave } from "../controls.tsx";
 import { TextField } from "../text-field.tsx";
 import { explainRejection, writingCalls } from "./queue-access.tsx";
 
 /** What the form starts from. `job` and its data, `original`, are read when the form opens. */
-export type Draft =
+export type Template =
   | { readonly kind: "new" }
   | { readonly kind: "copy" | "correction"; readonly job: StoredJob; readonly original: string };
 
-export async function readDraft(
+export async function readTemplate(
   queue: string,
   { kind, id }: { readonly kind: "copy" | "correction"; readonly id: string },
-): Promise<Draft> {
+): Promise<Template> {
   const job = await getStoredJob(writingCalls().root, keysOfQueue(queue), id, {});
   if (job === null || (kind === "correction" && job.place !== "failed"))
     throw new Error("the job is no longer in this state");
@@ -45,6 +45,24 @@ const fields = [
 
 /** The text of the fields that the user has edited. */
 type Edits = Readonly<Partial<Record<(typeof fields)[number]["name"], string>>>;
+
+type TypedJob = {
+  readonly template: Template;
+  readonly text: string;
+  /** Only edited fields are read back, because an input drops the line breaks of a name or group. */
+  readonly edits: Edits;
+};
+
+export const jobSlot = (queue: string): DraftSlot<TypedJob> => new DraftSlot("job", queue);
+
+/** Opens the queue's job form. If it already holds typed text, the user must discard that first. */
+export async function openJobForm(queue: string, template: Template): Promise<void> {
+  const slot = jobSlot(queue);
+  if (slot.draft?.isSaving) return report("Wait until the open form has been saved.");
+  if ((await slot.draft?.discard()) === false) return;
+  const text = indentJson(template.kind === "new" ? "{}" : template.original);
+  slot.open({ template, text, edits: {} });
+}
 
 /** Converts the edited fields to options. An empty field selects the option's default. */
 function optionsOf({ delay = "", ...edits }: Edits): JobOptions {
@@ -82,43 +100,50 @@ const titles = { new: "Add a job", copy: "Add a copy of job", correction: "Edit 
 
 export function JobForm(props: {
   readonly queue: string;
-  readonly draft: Draft;
+  readonly draft: Draft<TypedJob>;
   readonly onClose: () => void;
 }) {
   const { queue, draft, onClose } = props;
-  const source = draft.kind === "new" ? null : draft;
+  const { template, text, edits } = draft.content;
+  const { isSaving } = draft;
+  const source = template.kind === "new" ? null : template;
   const inherited = source === null ? {} : inheritedOptions(source.job.record);
-  const overlap = draft.kind === "copy" ? overlapOfCopy(draft.job.record) : undefined;
-  const [text, setText] = useState(() => indentJson(source?.original ?? "{}"));
-  // Only edited fields are read back, because an input drops the line breaks of a name or group.
-  const [edits, setEdits] = useState<Edits>({});
+  const overlap = template.kind === "copy" ? overlapOfCopy(template.job.record) : undefined;
   const shown = { ...inherited, ...edits };
-  const { isBusy, run } = useAction();
+  const run = useSave(draft);
+  const cancel = async (): Promise<void> => {
+    if (await draft.discard()) onClose();
+  };
   const submit = (event: SubmitEvent): void => {
     event.preventDefault();
     void run(async () => {
       const options = { ...inherited, ...optionsOf(edits) };
       const write =
-        draft.kind === "correction"
-          ? correct(queue, draft.job, text)
+        template.kind === "correction"
+          ? correct(queue, template.job, text)
           : add(queue, parseDataText(text, source?.original), options);
       const message = await write.catch(explainRejection(queue));
+      draft.close();
       onClose();
       return message;
     });
   };
   const onKeyDown = (event: KeyboardEvent): void => {
-    if (event.key === "Escape") onClose();
+    if (event.key === "Escape") {
+      event.preventDefault();
+      void cancel();
+    }
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey))
       (event.target as HTMLTextAreaElement).form!.requestSubmit();
   };
   return (
-    <form class="panel job-form" aria-label={titles[draft.kind]} onSubmit={submit}>
+    <form class="panel job-form" aria-label={titles[template.kind]} onSubmit={submit}>
       <h2>
-        {titles[draft.kind]} {source === null ? null : <Name name={toKey(source.job.record.id)} />}
+        {titles[template.kind]}{" "}
+        {source === null ? null : <Name name={toKey(source.job.record.id)} />}
       </h2>
       {overlap === undefined ? null : <p class="note">{upperFirst(overlap)}.</p>}
-      {draft.kind === "correction" ? null : (
+      {template.kind === "correction" ? null : (
         <div class="job-options">
           {fields.map(({ name, label, placeholder }) => (
             <label key={name}>
@@ -129,21 +154,29 @@ export function JobForm(props: {
                 autocapitalize="off"
                 spellcheck={false}
                 value={shown[name] ?? ""}
-                onInput={({ currentTarget }) => setEdits({ ...edits, [name]: currentTarget.value })}
+                readOnly={isSaving}
+                onInput={({ currentTarget }) =>
+                  draft.edit({ edits: { ...edits, [name]: currentTarget.value } })
+                }
               />
             </label>
           ))}
         </div>
       )}
       <span>Data, as JSON</span>
-      <TextField label="Data" text={text} takesFocus onChange={setText} onKeyDown={onKeyDown} />
+      <TextField
+        label="Data"
+        text={text}
+        takesFocus
+        isReadOnly={isSaving}
+        onChange={(typed) => draft.edit({ text: typed })}
+        onKeyDown={onKeyDown}
+      />
       <span class="actions">
-        <button type="submit" class="primary" disabled={isBusy}>
-          {draft.kind === "correction" ? "Retry with this data" : "Add the job"}
+        <button type="submit" class="primary" disabled={isSaving}>
+          {template.kind === "correction" ? "Retry with this data" : "Add the job"}
         </button>
-        <button type="button" onClick={onClose}>
-          Cancel
-        </button>
+        <CancelButton draft={draft} onClick={cancel} />
       </span>
     </form>
   );

@@ -26,7 +26,7 @@ import { navigate, route } from "../route.ts";
 import { BulkActions, doneTexts } from "./bulk-actions.tsx";
 import { GroupPause } from "./groups.tsx";
 import { JobFacts, JobSummary } from "./job.tsx";
-import { type Draft, readDraft } from "./job-form.tsx";
+import { openJobForm, readTemplate } from "./job-form.tsx";
 import { canChange, FullLabel, PauseLabel, readingCalls, writingCalls } from "./queue-access.tsx";
 
 const jobsMax = 20;
@@ -44,11 +44,9 @@ type Action = { readonly label: string; readonly perform: () => Promise<void> };
 export function Jobs({
   queue,
   summary,
-  onDraft,
 }: {
   readonly queue: string;
   readonly summary: QueueSummary;
-  readonly onDraft: (draft: Draft) => void;
 }) {
   const place = route.value;
   const [firstState] = useState(jobStates.find((state) => summary[state] > 0) ?? "waiting");
@@ -68,7 +66,11 @@ export function Jobs({
           after: paging.from,
           ...ofGroup,
         });
-      const job = await getJob(calls, keys, id, {});
+      // A pasted ID often has spaces around it. An ID may also contain them, so that is tried first.
+      const trimmed = id.trim() || id;
+      const job =
+        (await getJob(calls, keys, id, {})) ??
+        (trimmed === id ? null : await getJob(calls, keys, trimmed, {}));
       return job === null ? [] : [job];
     },
     [state, id, chosenGroup, paging.from],
@@ -88,7 +90,7 @@ export function Jobs({
   const counts: Partial<Record<JobState, number>> =
     group === undefined ? summary : (groupInfo ?? {});
   const shownCount = Math.max(counts[state] ?? 0, jobs?.length ?? 0);
-  const { isBusy, actionsFor } = useJobActions(queue, onDraft);
+  const { isBusy, actionsFor } = useJobActions(queue);
   const buttons = (actions: readonly Action[]) =>
     !canChange(queue) ? null : (
       <span class="actions">
@@ -214,7 +216,7 @@ const isAsShown =
     return isSameRun && (place === "running") === (shown.state === "running");
   };
 
-function useJobActions(queue: string, onDraft: (draft: Draft) => void) {
+function useJobActions(queue: string) {
   const keys = keysOfQueue(queue);
   const { isBusy, run } = useAction();
   const titleOf = (verb: string, id: string) => (
@@ -266,7 +268,7 @@ function useJobActions(queue: string, onDraft: (draft: Draft) => void) {
     );
   const openForm = (kind: "copy" | "correction", id: string): Promise<void> =>
     run(async () => {
-      onDraft(await readDraft(queue, { kind, id }));
+      await openJobForm(queue, await readTemplate(queue, { kind, id }));
       return null;
     });
   const actionsFor = (job: JobInfo): readonly Action[] => {

@@ -1,5 +1,4 @@
 /** Panel that shows a queue's limits and storage use, with a form for changing the limits. */
-import { useState } from "preact/hooks";
 import { formatBytes } from "../../../base/byte-size.ts";
 import { formatDuration, parseDuration } from "../../../base/duration.ts";
 import { keysOfQueue } from "../../../library/queue/jobs.ts";
@@ -7,10 +6,21 @@ import type { ExplainedQueue } from "../../../library/queue/queue-admin.ts";
 import { readLargestQueue } from "../../../library/queue/queue-groups.ts";
 import { mergeLimits, type QueueLimits } from "../../../library/queue/queue-limits.ts";
 import { blockTexts, describeLimits } from "../../../library/queue/queue-texts.ts";
-import { queueLimitMax } from "../../../operations/queues/queue-limits.ts";
+import { storeLimits } from "../../../operations/limits.ts";
+import { groupSizeMax, queueLimitMax } from "../../../operations/queues/queue-limits.ts";
+import { isValidTtl } from "../../../operations/validation.ts";
+import { type Draft, DraftSlot } from "../../drafts.ts";
+import { formatNumber, formatSpan } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
-import { requireConfirmation, useAction } from "../controls.tsx";
+import { CancelButton, requireConfirmation, useSave } from "../controls.tsx";
 import { canChange, readingCalls, writingCalls } from "./queue-access.tsx";
+
+type TypedLimits = {
+  /** The limits when the form was opened. */
+  readonly shown: QueueLimits;
+  /** The text of the fields that the user has edited, by field name. */
+  readonly edits: Readonly<Record<string, string>>;
+};
 
 export function Limits({
   queue,
@@ -19,7 +29,8 @@ export function Limits({
   readonly queue: string;
   readonly summary: ExplainedQueue;
 }) {
-  const [isEditing, setIsEditing] = useState(false);
+  const slot = new DraftSlot<TypedLimits>("limits", queue);
+  const { draft } = slot;
   const { value: space } = useLoaded(
     (read) => readLargestQueue(readingCalls(read).root, keysOfQueue(queue).all),
     [],
@@ -30,18 +41,17 @@ export function Limits({
     <section class="panel jobs" aria-label="Limits">
       <header>
         <h2>Limits</h2>
-        {canChange(queue) && !isEditing ? (
-          <button type="button" onClick={() => setIsEditing(true)}>
+        {canChange(queue) && draft === undefined ? (
+          <button
+            type="button"
+            onClick={() => slot.open({ shown: summary.limits ?? {}, edits: {} })}
+          >
             Change
           </button>
         ) : null}
       </header>
-      {isEditing ? (
-        <LimitsForm
-          queue={queue}
-          limits={summary.limits ?? {}}
-          onClose={() => setIsEditing(false)}
-        />
+      {draft !== undefined ? (
+        <LimitsForm key={draft.serial} queue={queue} draft={draft} />
       ) : limits.length === 0 ? (
         <p class="note">None.</p>
       ) : (
@@ -97,18 +107,20 @@ async function changeLimits(
   });
 }
 
-function LimitsForm(props: {
-  readonly queue: string;
-  readonly limits: QueueLimits;
-  readonly onClose: () => void;
-}) {
-  const { queue, onClose } = props;
-  // Keep the limits from the first render. `props.limits` is refreshed while the form is open, and
-  // a refresh must not overwrite the user's input.
-  const [shown] = useState(props.limits);
+function LimitsForm(props: { readonly queue: string; readonly draft: Draft<TypedLimits> }) {
+  const { queue, draft } = props;
+  const { shown, edits } = draft.content;
   const { rate, bytesPerGroup, ...counts } = shown;
   const initial = { ...counts, jobs: rate?.jobs };
-  const { isBusy, run } = useAction();
+  const run = useSave(draft);
+  const field = (name: string, initialText: string) => ({
+    name,
+    defaultValue: edits[name] ?? initialText,
+    readOnly: draft.isSaving,
+    onInput: ({ currentTarget }: { readonly currentTarget: HTMLInputElement }) =>
+      draft.edit({ edits: { ...draft.content.edits, [name]: currentTarget.value } }),
+  });
+  const initialWindowMs = rate?.windowMs ?? 1000;
   const save = (event: SubmitEvent): void => {
     event.preventDefault();
     const form = new FormData(event.currentTarget as HTMLFormElement);
@@ -118,13 +130,24 @@ function LimitsForm(props: {
         given.map((name) => [name, Number(form.get(name))]),
       );
       const windowMs = parseDuration(`${form.get("window")}`.trim());
-      if (jobs !== undefined && windowMs === null)
-        throw new Error("the window needs a duration with a unit, such as 1s or 15m");
+      if (jobs === undefined && rate === undefined && windowMs !== initialWindowMs)
+        throw new Error(`a window has no effect without “${countLabels.jobs}”`);
+      if (jobs !== undefined && !isValidTtl(windowMs ?? 0))
+        throw new Error(
+          `the window needs a duration with a unit, from 100ms to ${formatSpan(storeLimits.leaseMsMax)}`,
+        );
       const newRate = jobs === undefined ? {} : { rate: { jobs, windowMs: windowMs! } };
       const size = form.get("mibPerGroup");
-      const newSize = size === "" ? {} : { bytesPerGroup: Math.round(Number(size) * mib) };
-      await changeLimits(queue, { shown, wanted: { ...limits, ...newSize, ...newRate } });
-      onClose();
+      const bytes = Math.round(Number(size) * mib);
+      if (size !== "" && (bytes < 1 || bytes > groupSizeMax))
+        throw new Error(
+          `“MiB per group” must be above 0 and at most ${formatNumber(groupSizeMax / mib)}; leave it empty for no limit`,
+        );
+      const wanted = { ...limits, ...(size === "" ? {} : { bytesPerGroup: bytes }), ...newRate };
+      const isChanged = differingNames(shown, wanted).length > 0;
+      if (isChanged) await changeLimits(queue, { shown, wanted });
+      draft.close();
+      if (!isChanged) return "No limit was changed.";
       return "The limits were saved. An application that calls setLimits can change the limits that it passes.";
     });
   };
@@ -135,36 +158,32 @@ function LimitsForm(props: {
           {label}
           <input
             type="number"
-            name={name}
             min={1}
             max={queueLimitMax}
             placeholder="no limit"
-            defaultValue={`${initial[name as keyof typeof countLabels] ?? ""}`}
+            {...field(name, `${initial[name as keyof typeof countLabels] ?? ""}`)}
           />
         </label>
       ))}
       <label>
         Window
-        <input type="text" name="window" defaultValue={formatDuration(rate?.windowMs ?? 1000)} />
+        <input type="text" {...field("window", formatDuration(initialWindowMs))} />
       </label>
       <label>
         MiB per group
         <input
           type="number"
-          name="mibPerGroup"
           min={0}
           step="any"
           placeholder="no limit"
-          defaultValue={bytesPerGroup === undefined ? "" : `${bytesPerGroup / mib}`}
+          {...field("mibPerGroup", bytesPerGroup === undefined ? "" : `${bytesPerGroup / mib}`)}
         />
       </label>
       <span class="actions">
-        <button type="submit" class="primary" disabled={isBusy}>
+        <button type="submit" class="primary" disabled={draft.isSaving}>
           Set the limits
         </button>
-        <button type="button" onClick={onClose}>
-          Cancel
-        </button>
+        <CancelButton draft={draft} onClick={() => draft.discard()} />
       </span>
     </form>
   );

@@ -17,12 +17,12 @@ import {
   type QueueSummary,
 } from "../../../library/queue/queue-admin.ts";
 import { explainFullStore, type GroupInfo } from "../../../library/queue/queue-groups.ts";
-import { blockTexts, fullnessOf } from "../../../library/queue/queue-texts.ts";
+import { labelOfQueue, readStalls, type Stalls } from "../../../library/queue/queue-stalls.ts";
+import { fullnessOf } from "../../../library/queue/queue-texts.ts";
 import type { ReadOperation } from "../../../operations/command.ts";
 import { queueKeysOf } from "../../../operations/queues/queue-keys.ts";
 import { formatDateTime, formatSpan, toKey } from "../../format.ts";
 import { CountHistory } from "../../model/count-history.ts";
-import { readStalls, type Stalls } from "../../model/queue-stalls.ts";
 import type { Read } from "../../model/reader.ts";
 import { clusterFlags } from "../../state.ts";
 import { canWrite, liveCluster } from "../store.ts";
@@ -38,13 +38,20 @@ export const writingCalls = (): QueueCalls => ({
   unixMs: Date.now,
 });
 
+/** Replaces the library's names of the group limits with their labels in the form. */
+const withLimitLabels = (text: string): string =>
+  text
+    .replaceAll("`waitingPerGroup`", "“Waiting per group”")
+    .replaceAll("`bytesPerGroup`", "“MiB per group”");
+
 /** Returns a rejection handler that explains why a job did not fit in its group or in the store. */
 export const explainRejection =
   (queue: string) =>
   async (error: unknown): Promise<never> => {
     const calls = writingCalls();
     const full = fullGroupOf(error);
-    if (full !== undefined) throw fullGroupError(await new GroupLimitReader(calls).explain(full));
+    if (full !== undefined)
+      throw fullGroupError(withLimitLabels(await new GroupLimitReader(calls).explain(full)));
     await explainFullStore({ ...calls, clusterFlags }, keysOfQueue(queue), error);
     throw error;
   };
@@ -114,7 +121,7 @@ export function PauseLabel(props: { readonly pause: PauseState }) {
 export function FullLabel(props: { readonly info: GroupInfo; readonly summary: QueueSummary }) {
   const fullness = fullnessOf(props.info, props.summary.limits ?? {});
   return fullness === undefined ? null : (
-    <span class="queue-label" title={fullness.limit.replaceAll("`", "")}>
+    <span class="queue-label" title={withLimitLabels(fullness.limit)}>
       {fullness.label}
     </span>
   );
@@ -126,8 +133,6 @@ export function FullLabel(props: { readonly info: GroupInfo; readonly summary: Q
  */
 export function QueueLabel({ summary }: { readonly summary: ShownQueue }) {
   if (summary.isPaused) return <PauseLabel pause={summary} />;
-  const isStalled = summary.overdueSchedules + summary.abandonedJobs > 0;
-  const cause = summary.cause ?? (isStalled ? "no-worker" : undefined);
-  const label = cause && blockTexts[cause].label;
+  const label = labelOfQueue(summary);
   return label === undefined ? null : <span class="queue-label">{label}</span>;
 }

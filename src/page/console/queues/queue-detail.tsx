@@ -3,7 +3,7 @@
  * time.
  */
 
-import { useRef, useState } from "preact/hooks";
+import { useRef } from "preact/hooks";
 import { formatDuration } from "../../../base/duration.ts";
 import {
   describeConfirmed,
@@ -14,6 +14,7 @@ import { keysOfQueue } from "../../../library/queue/jobs.ts";
 import { runSchedule } from "../../../library/queue/manual-jobs.ts";
 import type { PauseState } from "../../../library/queue/pauses.ts";
 import { queueExists } from "../../../library/queue/queue-names.ts";
+import { describeStalls } from "../../../library/queue/queue-stalls.ts";
 import { describeOverlap } from "../../../library/queue/queue-texts.ts";
 import {
   definitionOf,
@@ -40,7 +41,7 @@ import {
 } from "../controls.tsx";
 import { route, routeTo } from "../route.ts";
 import { Groups } from "./groups.tsx";
-import { type Draft, JobForm } from "./job-form.tsx";
+import { JobForm, jobSlot, openJobForm } from "./job-form.tsx";
 import { Jobs } from "./job-table.tsx";
 import { Limits } from "./limits.tsx";
 import {
@@ -74,12 +75,8 @@ export function QueueDetail({ name }: { readonly name: string }) {
   );
   const { value: summary } = loaded;
   const { isBusy, run } = useAction();
-  const [draft, setDraft] = useState<Draft | null>(null);
+  const { draft } = jobSlot(name);
   const addButton = useRef<HTMLButtonElement>(null);
-  const closeForm = (): void => {
-    setDraft(null);
-    addButton.current?.focus();
-  };
   const toggle = (shown: PauseState) =>
     run(async () => {
       await togglePause(name, shown);
@@ -108,17 +105,22 @@ export function QueueDetail({ name }: { readonly name: string }) {
       report(`${kept} ${describeConfirmed(result, "deleted")}.`, { isError: true });
       return null;
     });
+  const { find, from, earlier } = route.value;
   const samples = countHistory().of(name);
   return (
     <>
       <header class="queue-title">
         <h2>
-          <Link to={routeTo({ view: "queues", find: route.value.find })}>Queues</Link> ›{" "}
+          <Link to={routeTo({ view: "queues", find, from, earlier })}>Queues</Link> ›{" "}
           <Name name={toKey(name)} /> {summary === null ? null : <QueueLabel summary={summary} />}
         </h2>
         {summary !== null && canChange(name) ? (
           <span class="actions">
-            <button type="button" ref={addButton} onClick={() => setDraft({ kind: "new" })}>
+            <button
+              type="button"
+              ref={addButton}
+              onClick={() => openJobForm(name, { kind: "new" })}
+            >
               Add job
             </button>
             {summary.exists ? (
@@ -137,8 +139,13 @@ export function QueueDetail({ name }: { readonly name: string }) {
       </header>
       <ReadingState loaded={loaded} />
       {summary === null ? null : <StallNotices summary={summary} />}
-      {draft === null ? null : (
-        <JobForm key={draft} queue={name} draft={draft} onClose={closeForm} />
+      {draft === undefined ? null : (
+        <JobForm
+          key={draft.serial}
+          queue={name}
+          draft={draft}
+          onClose={() => addButton.current?.focus()}
+        />
       )}
       {summary === null ? null : !summary.exists ? (
         <p class="empty">
@@ -148,7 +155,7 @@ export function QueueDetail({ name }: { readonly name: string }) {
         <div class="queue-parts">
           <div class="stack">
             <Groups queue={name} summary={summary} />
-            <Jobs queue={name} summary={summary} onDraft={setDraft} />
+            <Jobs queue={name} summary={summary} />
           </div>
           <div class="stack">
             <Limits queue={name} summary={summary} />
@@ -179,16 +186,9 @@ export function QueueDetail({ name }: { readonly name: string }) {
 }
 
 function StallNotices({ summary }: { readonly summary: ShownQueue }) {
-  const { overdueSchedules, abandonedJobs } = summary;
-  const texts = [
-    overdueSchedules > 0 &&
-      `${formatCount(overdueSchedules, "schedule is", "schedules are")} overdue. Workers add a schedule's jobs, and no worker has done so.`,
-    abandonedJobs > 0 &&
-      `${formatCount(abandonedJobs, "running job has lost its", "running jobs have lost their")} worker, whose lease has expired. No worker has taken over.`,
-  ];
   return (
     <>
-      {texts.filter(Boolean).map((text) => (
+      {describeStalls(summary).map((text) => (
         <p key={text} class="notice" data-state="degraded" role="status">
           {text}
         </p>

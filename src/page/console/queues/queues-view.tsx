@@ -7,16 +7,22 @@ import { jobStates } from "../../../library/queue/job-types.ts";
 import { pageOfQueues, type QueueNames } from "../../../library/queue/queue-names.ts";
 import { storeLimits } from "../../../operations/limits.ts";
 import { queueKeysOf, queuesPrefix } from "../../../operations/queues/queue-keys.ts";
-import { covers, prefixInterval } from "../../../operations/rights.ts";
 import { Name } from "../../components/stored-text.tsx";
 import { formatKey, formatNumber, formatSpan, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
 import type { CountSample } from "../../model/count-history.ts";
 import type { Read } from "../../model/reader.ts";
-import { columnHeader, Link, Pager, ReadingState, usePaging, useShortcuts } from "../controls.tsx";
+import {
+  columnHeader,
+  Link,
+  Pager,
+  type Paging,
+  ReadingState,
+  useShortcuts,
+} from "../controls.tsx";
 import { Scope } from "../named-keys-view.tsx";
 import { navigate, route, routeTo } from "../route.ts";
-import { liveCluster } from "../store.ts";
+import { canReadAll } from "../store.ts";
 import { countHistory, QueueLabel, readingCalls, readSummary } from "./queue-access.tsx";
 import { QueueDetail } from "./queue-detail.tsx";
 
@@ -43,7 +49,7 @@ type NameRange = Readonly<Record<"prefix" | "from", string>>;
 async function readNames(read: Read, { prefix, from }: NameRange): Promise<QueueNames> {
   const { root } = readingCalls(read);
   const query = { topic: "usage", prefix: queuesPrefix, limit: storeLimits.listKeysMax } as const;
-  const mayReadAll = covers(liveCluster().rights.read, prefixInterval(queuesPrefix));
+  const mayReadAll = canReadAll(queuesPrefix);
   const largest = mayReadAll ? (await root.queryQueue(query, {})).items : null;
   if (largest === null || largest.length === query.limit)
     return await pageOfQueues(root, { prefix, from, limit: queuesMax }, {});
@@ -66,7 +72,9 @@ type Queue = Awaited<ReturnType<typeof readQueues>>["queues"][number];
 
 function Overview() {
   const find = formatKey(route.value.find);
-  const [paging, setPaging] = usePaging(find);
+  const paging = { from: formatKey(route.value.from), earlier: route.value.earlier };
+  const setPaging = ({ from, earlier }: Paging<string>): void =>
+    navigate({ ...route.value, from: toKey(from), earlier });
   const loaded = useLoaded(
     (read) => readQueues(read, { prefix: find, from: paging.from }),
     [find, paging.from],
@@ -82,7 +90,10 @@ function Overview() {
         spellcheck={false}
         value={find}
         onInput={(event) =>
-          navigate({ ...route.value, find: toKey(event.currentTarget.value) }, { replaces: true })
+          navigate(
+            { ...route.value, find: toKey(event.currentTarget.value), from: "", earlier: [] },
+            { replaces: true },
+          )
         }
       />
       <Scope />
@@ -121,7 +132,8 @@ function Overview() {
 }
 
 function Row({ queue }: { readonly queue: Queue }) {
-  const place = routeTo({ view: "queues", queue: toKey(queue.name), find: route.value.find });
+  const { find, from, earlier } = route.value;
+  const place = routeTo({ view: "queues", queue: toKey(queue.name), find, from, earlier });
   return (
     <tr>
       <th scope="row">

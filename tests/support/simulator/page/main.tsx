@@ -5,6 +5,7 @@
 import { signal } from "@preact/signals";
 import { render } from "preact";
 import { App } from "../../../../src/page/components/app.tsx";
+import { Confirmation } from "../../../../src/page/components/confirmation.tsx";
 import { Keys } from "../../../../src/page/components/keys.tsx";
 import { ignoreRepeatedClicks } from "../../../../src/page/components/repeated-clicks.ts";
 import { startFrames } from "../../../../src/page/playback.ts";
@@ -164,7 +165,10 @@ function Title() {
 openAddress();
 addEventListener("hashchange", openAddress);
 render(
-  <App title={<Title />} settings={<Settings />} keys={<Keys />} locks={<Locks />} />,
+  <>
+    <App title={<Title />} settings={<Settings />} keys={<Keys />} locks={<Locks />} />
+    <Confirmation />
+  </>,
   document.getElementById("page")!,
 );
 ignoreRepeatedClicks();

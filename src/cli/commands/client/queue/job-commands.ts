@@ -14,6 +14,7 @@ import { pause, readPause, resume } from "../../../../library/queue/pauses.ts";
 import { explainQueue } from "../../../../library/queue/queue-admin.ts";
 import { readGroup, readLargestQueue } from "../../../../library/queue/queue-groups.ts";
 import { readLimits } from "../../../../library/queue/queue-limits.ts";
+import { describeStalls, readStalls } from "../../../../library/queue/queue-stalls.ts";
 import { listSchedules, removeSchedule } from "../../../../library/queue/schedules.ts";
 import { listSuspects } from "../../../../library/queue/suspects.ts";
 import { systemRandom } from "../../../../platform/system.ts";
@@ -161,11 +162,13 @@ const showCommand = command({
       if (id === undefined) {
         const { cause, ...summary } = await explainQueue(calls, keys, {});
         const space = await readLargestQueue(calls.root, keys.all);
+        const stalls = describeStalls(await readStalls(calls.root, keys));
         const found = await listSuspects(calls.root, keys.all);
         const suspects = found.total === 0 ? undefined : found;
         return await output.print({
           text: () =>
             formatSummary({ ...summary, cause }, space) +
+            (stalls.length > 0 ? `\n\n${stalls.join("\n")}` : "") +
             (suspects ? `\n\n${formatSuspects(suspects)}` : ""),
           json: () => ({ ok: true, name: queue, ...summary, bytes: space?.bytes, suspects }),
         });
