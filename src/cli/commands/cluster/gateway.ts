@@ -9,7 +9,7 @@ import { type Address, formatAddress } from "../../../base/address.ts";
 import { errorCode, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import type { NodeAddress } from "../../../client/nodes.ts";
 import { ClusterObserver } from "../../../connection/cluster-observer.ts";
-import { runAdminRequest } from "../../../connection/node-client.ts";
+import { type AdminResult, runAdminRequest } from "../../../connection/node-client.ts";
 import { readClusterFile } from "../../../devcluster/cluster-file.ts";
 import { findFolderNode } from "../../../embedded/sharing/folder-client.ts";
 import { secretAdvice } from "../../../gateway/access.ts";
@@ -30,6 +30,7 @@ import { type CommandContext, command } from "../../command.ts";
 import { exitProcess, Signals, signalExitCode } from "../../signals.ts";
 import { resolveEndpoint } from "../client/context.ts";
 import { requestControl } from "./control-commands.ts";
+import { pendingReasons } from "./members.ts";
 import {
   etcdArgs,
   etcdFiles,
@@ -218,6 +219,11 @@ const readFaults = (data: string): Promise<readonly Faults[]> =>
     () => [],
   );
 
+function explainFailedTransfer(result: Exclude<AdminResult, { readonly kind: "done" }>): string {
+  if (result.kind === "refused") return refusalMessages[result.reason];
+  return result.reason === null ? "no leader responds" : pendingReasons[result.reason];
+}
+
 async function executeControl(
   action: ControlAction,
   data: string,
@@ -240,7 +246,7 @@ async function executeControl(
   throw new OperatorError({
     code: "not-transferred",
     message: `node ${action.node} is not the leader`,
-    reason: result.reason == null ? "no leader responds" : refusalMessages[result.reason],
+    reason: explainFailedTransfer(result),
     suggestions: [{ command: "cluster status" }],
     exitCode: exitCodes.notApplied,
   });

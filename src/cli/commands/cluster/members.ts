@@ -406,7 +406,7 @@ export async function requestChange(call: MemberCall, action: AdminAction): Prom
 const heldBackReason =
   "a key was just written under a reserved prefix, a node has started an older release, or a leader of an older release finds the store too full";
 
-const pendingReasons: Readonly<Record<AdminPendingReason, string>> = {
+export const pendingReasons: Readonly<Record<AdminPendingReason, string>> = {
   started: "the change has started",
   "transferring-leadership": "the leader is transferring its leadership",
   "change-in-progress": "waiting for another membership change",
