@@ -41,13 +41,11 @@ export class BatchWriter {
    * is the input line of the last counted batch.
    */
   readonly done = { keys: 0, entries: 0, line: 0, revision: 0 };
-  /**
-   * Number of keys that were skipped because they already exist and `onlyAdds` is set, or because
-   * they do not have their `ifRevision`.
-   */
+  /** Number of keys that were skipped because they already exist and `onlyAdds` is set. */
   keptKeys = 0;
   /** The revisions of the writes that had an `ifRevision`. */
   readonly conditionalRevisions = new Set<number>();
+  /** Called for each key that is skipped because it does not have its `ifRevision`. */
   readonly #onKept: ((change: KeyChange) => void) | undefined;
   readonly #destination: Destination;
   readonly #onlyAdds: boolean;
@@ -266,8 +264,8 @@ export class BatchWriter {
   }
 
   #keep(change: KeyChange): void {
-    this.keptKeys += 1;
-    this.#onKept?.(change);
+    if (this.#onKept === undefined) this.keptKeys += 1;
+    else this.#onKept(change);
   }
 
   /** `operations` has one operation for each change. */
