@@ -194,7 +194,7 @@ describe.skipIf(lacksChromium())("a question in the web UI", () => {
     await sees(`Revoked lease ${lease.id} and deleted 1 key.`);
   });
 
-  test("about a lock covers neither its next holder nor the holder's other locks", async () => {
+  test("about a lock does not cover its next holder", async () => {
     const first = await boat.lock("deploy");
     await using other = await boat.lock("other");
     await show("#view=locks");

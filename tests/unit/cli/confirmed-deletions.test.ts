@@ -21,6 +21,7 @@ async function confirm(line: string, { asked, writing }: Interference = {}) {
   const cluster = await open.mock.results[0]!.value;
   open.mockRestore();
   const shown: string[] = [];
+  let written: Promise<unknown> | undefined;
   const submit = cluster.submit.bind(cluster);
   using _terminal = spyOn(questions, "canAsk").mockReturnValue(true);
   using _confirm = spyOn(questions, "confirm").mockImplementation(async (question) => {
@@ -29,8 +30,8 @@ async function confirm(line: string, { asked, writing }: Interference = {}) {
     cluster.submit = (request, done) => {
       if (writing === undefined || !/"delete|"remove/.test(JSON.stringify(request.operation)))
         return submit(request, done);
-      cluster.submit = submit;
-      void writing().then(() => submit(request, done));
+      written ??= writing();
+      void written.then(() => submit(request, done));
     };
     return true;
   });
@@ -190,6 +191,18 @@ test("`remove` deletes all keys of a queue that has not changed", async () => {
   expect(await t.boat.count({ prefix: "queue/" })).toBe(0);
 });
 
+test.each(["running", "completed"])("`remove` keeps a job that has become %s", async (state) => {
+  const queue = t.boat.queue("q");
+  await queue.add(1, { id: "a" });
+  const { exit } = await confirm("queue remove q", {
+    async asked() {
+      await queue.work(() => (state === "running" ? gate().opened : undefined));
+      await until(async () => (await stateOf("a")) === state);
+    },
+  });
+  expect([exit, await stateOf("a")]).toEqual([1, state]);
+});
+
 test.each([
   ["a job", (queue) => queue.add(2), { waiting: 1 }],
   ["a delayed job", (queue) => queue.add(2, { group: "g", delayMs: hourMs }), { delayed: 1 }],
@@ -224,10 +237,10 @@ test.each(["del --prefix=", "del --prefix= --in-parts", 'txn (do(put"b""1")(dele
 
 test("`del --in-parts` removes a large queue only if it has not changed [slow]", async () => {
   const queue = t.boat.queue("q");
-  await Promise.all(Array.from({ length: 5200 }, (_, at) => queue.add(at)));
+  await Promise.all(Array.from({ length: 10_100 }, (_, at) => queue.add(at)));
   const line = "del --prefix= --in-parts";
   expect((await confirm(line, { asked: () => queue.add("new") })).exit).toBe(1);
-  expect((await queue.counts()).waiting).toBe(5201);
+  expect((await queue.counts()).waiting).toBe(10_101);
   expect((await confirm(line)).exit).toBe(0);
   expect(await t.boat.count({ prefix: "" })).toBe(0);
 });
