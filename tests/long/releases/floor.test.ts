@@ -27,7 +27,7 @@ import { step } from "../../support/harness/step.ts";
 const basePort = await freePorts();
 /** A release that cannot talk to this one. It leaves its cluster at level 5. */
 const oldRelease = "ea85b51c";
-/** The release of `previousReleaseLevel`. It serves clients below the floor. */
+/** The release of `previousReleaseLevel`. It has the same floor as this one. */
 const previousRelease = "fa4d823b";
 
 beforeAll(buildExecutable);
@@ -70,9 +70,9 @@ describe.skipIf(lacksRelease(oldRelease) || lacksRelease(previousRelease))(
       for (const id of [1, 2]) cluster.start(id, previous);
       await expectClient(previous, "put size 1");
       const { level, leader } = await cluster.status();
-      expect(level).toBe(5);
+      expect(level).toBe(floorLevel);
 
-      await step("the first new node reaches the floor", async () => {
+      await step("the level stays at the floor while a member is down", async () => {
         await cluster.restart(3 - leader, executable);
         await reaches(floorLevel);
         for (const program of [previous, executable])
