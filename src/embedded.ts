@@ -201,7 +201,7 @@ async function prepareBackup(
       code: "invalid-argument",
       applied: "no",
     });
-  const failure = await checkLocation(settings.location);
+  const failure = await checkLocation(settings.location, log);
   if (failure !== null) throw toBoatError(failure, options.data);
   return { ...settings, key };
 }

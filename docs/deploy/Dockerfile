@@ -15,7 +15,7 @@ RUN useradd --system --uid 10001 --no-create-home rusty-boat \
   && install --directory --mode 0700 --owner rusty-boat /data
 USER 10001
 VOLUME /data
-# Every flag can be set as an environment variable, RUSTY_BOAT_<FLAG>. [::] means all IPv4 and IPv6 addresses.
+# A node's settings can be set as environment variables, RUSTY_BOAT_<FLAG>. [::] means all IPv4 and IPv6 addresses.
 # Without a certificate, the HTTP server serves only /livez and /readyz (see docker.md).
 ENV RUSTY_BOAT_DATA=/data RUSTY_BOAT_HTTP=[::]:7100
 EXPOSE 7101/udp 7100/tcp

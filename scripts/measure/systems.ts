@@ -214,6 +214,9 @@ export async function valkeyPeer(): Promise<Peer> {
 export const gatewayPeer = (cluster: BoatCluster): Promise<Peer> =>
   withLoadProgram((network) => {
     const address = `127.0.0.1:${ports.gateway}`;
-    startServer(network.host(clientHostId), cluster.words("cluster", "etcd", "--etcd", address));
+    startServer(
+      network.host(clientHostId),
+      cluster.words("cluster", "etcd", "--etcd", address, "--etcd-insecure"),
+    );
     return { servers: [], flags: ["--nodes", address] };
   });

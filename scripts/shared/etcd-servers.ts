@@ -110,7 +110,7 @@ export const withRustyBoat =
   (nodes: number, { port, tls, nodeFlags = [] }: ClusterOptions = {}) =>
   <T>(use: (address: string, cluster: Cluster) => Promise<T>): Promise<T> => {
     const address = freeAddress(port);
-    const flags = ["--etcd", address, ...nodeFlags];
+    const flags = ["--etcd", address, "--etcd-insecure", ...nodeFlags];
     if (tls !== undefined) flags.push("--etcd-cert", tls.certificate, "--etcd-key", tls.key);
     return withCluster({ nodes, basePort, flags }, async (cluster) => {
       await waitUntilHealthy(address, tls);

@@ -56,6 +56,7 @@ async function rustyBoatCommands(): Promise<readonly Command[]> {
   return ids.map((id) => [
     ...[executable, "node", "--id", `${id}`, "--listen", peerAddress(id), "--peers", peers],
     ...["--data", temporaryFolder(), "--secret-file", secretFile, "--etcd", clientAddress(id)],
+    "--etcd-insecure",
   ]);
 }
 

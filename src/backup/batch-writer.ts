@@ -3,7 +3,7 @@
  * leases. Each batch is normally one log entry, and several batches are in flight at a time.
  */
 
-import { OperatorError } from "../base/error.ts";
+import { exitCodes, OperatorError } from "../base/error.ts";
 import { noRevision, type Revision } from "../base/ids.ts";
 import { pluralize } from "../base/plural.ts";
 import {
@@ -58,11 +58,6 @@ export class BatchWriter {
    * raise the store's revision if its argument is at or below this value.
    */
   #jumpedOver = -1;
-  /**
-   * If a request to raise the store's revision (a revision jump) was denied for lack of permission,
-   * this is the store's revision at that time. Otherwise null.
-   */
-  #deniedAt: number | null = null;
   #knownRevision = 0;
   #expiredKeys = 0;
   readonly #live: LiveKeys | undefined;
@@ -97,11 +92,6 @@ export class BatchWriter {
     const { name } = this.#destination;
     const expired = pluralize(this.#expiredKeys, "key");
     return [
-      ...(this.#deniedAt !== null && this.#deniedAt < this.#knownRevision
-        ? [
-            "revisions cannot jump when a named key is used, so fencing tokens may be lower than in the saved store; to raise them, run this command again with a role key",
-          ]
-        : []),
       ...(this.#live?.warnings ?? []),
       ...this.expiry.warnings,
       ...(this.#expiredKeys > 0 ? [`the leases of ${expired} expired during ${name}`] : []),
@@ -114,11 +104,11 @@ export class BatchWriter {
   /**
    * Raises the destination store's revision and next lease ID, so that the destination does not
    * reuse a revision or lease ID that the source cluster has already issued. Call this method
-   * before each write.
+   * before each write. Throws if the caller may not raise a revision that is too low.
    */
   async jumpOver(knownRevision: number): Promise<void> {
     this.#knownRevision = Math.max(this.#knownRevision, knownRevision);
-    if (knownRevision <= this.#jumpedOver || this.#deniedAt !== null) return;
+    if (knownRevision <= this.#jumpedOver) return;
     const destination = this.#destination;
     const operation = chooseJump({ unixMs: destination.unixMs(), knownRevision });
     this.#jumpedOver = Math.max(knownRevision, operation.revision - 1);
@@ -126,10 +116,16 @@ export class BatchWriter {
       await destination.expect(operation, "jumped");
     } catch (error) {
       // Raising the revision affects the whole store, so a caller with a named key may lack the
-      // permission. In that case, we continue without raising the revision. If the caller may not
-      // write at all, the first batch will fail with a permission error.
+      // permission. That is harmless only if the store has already reached the saved revision.
       if (!(error instanceof OperatorError && error.details.code === "not-permitted")) throw error;
-      this.#deniedAt = await destination.source.currentRevision();
+      const current = await destination.source.currentRevision();
+      this.#jumpedOver = current;
+      if (current < knownRevision)
+        throw lowerTokensError(destination.name, {
+          current,
+          saved: knownRevision,
+          jump: operation.revision,
+        });
     }
   }
 
@@ -287,6 +283,23 @@ export class BatchWriter {
     return { operation, reply };
   }
 }
+
+const lowerTokensError = (
+  name: string,
+  revisions: { readonly current: number; readonly saved: number; readonly jump: number },
+): OperatorError =>
+  new OperatorError({
+    code: "not-permitted",
+    message: `${name} would lower the fencing tokens`,
+    reason: `the store is at revision ${revisions.current}, below the saved revision ${revisions.saved}, and this key may not raise it`,
+    suggestions: [
+      "run the command with a client key, an operator key or the secret",
+      `raise the revision with such a key first, then run this command again: echo '(jump ${revisions.jump})' | rusty-boat client --nodes HOST:PORT --secret-file FILE`,
+    ],
+    exitCode: exitCodes.negative,
+    applied: "no",
+    effect: "nothing was written",
+  });
 
 const doneKinds: ReadonlySet<Reply["kind"]> = new Set([
   "transacted",

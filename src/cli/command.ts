@@ -37,6 +37,25 @@ type CommandHelp = {
   readonly examples: Readonly<Record<string, string>>;
 };
 
+/** The exceptions that a command makes to the rules for all commands. */
+type CommandRules<Flag extends string = string> = {
+  /**
+   * The flags that environment variables can set, besides those for the connection and the output.
+   * A variable applies to every run, so list only the settings of a service.
+   */
+  readonly variableFlags?: readonly Flag[];
+  /**
+   * Flags that restrict what the command does, and have no variable. If such a variable is set
+   * anyway, the command fails, because ignoring it would do more than the user intends.
+   */
+  readonly refusedVariables?: readonly Flag[];
+  /**
+   * Set if the command only lists or streams, so that its reader may close the pipe early. For any
+   * other command, a closed pipe is an error.
+   */
+  readonly onlyLists?: true | ((flags: CommandLine["flags"]) => boolean);
+};
+
 declare const childExit: unique symbol;
 /** The exit code of a child process, or 128 plus the number of the signal that killed it. */
 type ChildExitCode = number & { readonly [childExit]: true };
@@ -57,22 +76,18 @@ export const commandsOf = (tasks: CommandsByTask): CommandLoaders =>
   Object.assign({}, ...Object.values(tasks));
 
 /** A node in the command tree: either a group with subcommands, or a leaf that can be run. */
-export type Command = CommandHelp & {
-  readonly args: ArgsDef;
-  readonly rest: VariadicArgument | null;
-  /** The subcommands by name, loaded on demand. Null for a leaf. */
-  readonly commands: CommandLoaders | null;
-  readonly tasks?: CommandsByTask;
-  /**
-   * The only flags that environment variables can set, in this command and its subcommands. If
-   * omitted, every flag has a variable.
-   */
-  readonly variableFlags?: readonly string[] | undefined;
-  /** The subcommand that a group runs if the user does not name one. */
-  readonly defaultCommand: string | null;
-  /** Runs the command with the flags and arguments in `context.line`. Null for a group. */
-  readonly start: ((context: CommandContext) => Promise<CommandExit>) | null;
-};
+export type Command = CommandHelp &
+  CommandRules & {
+    readonly args: ArgsDef;
+    readonly rest: VariadicArgument | null;
+    /** The subcommands by name, loaded on demand. Null for a leaf. */
+    readonly commands: CommandLoaders | null;
+    readonly tasks?: CommandsByTask;
+    /** The subcommand that a group runs if the user does not name one. */
+    readonly defaultCommand: string | null;
+    /** Runs the command with the flags and arguments in `context.line`. Null for a group. */
+    readonly start: ((context: CommandContext) => Promise<CommandExit>) | null;
+  };
 
 /** A command together with its full name, such as `rusty-boat client put`. */
 export type NamedCommand = Command & { readonly name: string };
@@ -106,6 +121,9 @@ export const globalArgs = {
 
 export const flagsOf = (args: ArgsDef): readonly (readonly [name: string, definition: ArgDef])[] =>
   Object.entries(args).filter(([, { type }]) => type !== "positional");
+
+export const flagNames = <T extends ArgsDef>(args: T) =>
+  flagsOf(args).map(([name]) => name as Extract<keyof T, string>);
 
 export const positionalNames = (args: ArgsDef): readonly string[] =>
   Object.keys(args).filter((name) => args[name]?.type === "positional");
@@ -160,14 +178,15 @@ function dataSourceOf({ flags, commandLineFlags }: CommandLine): string | null {
 }
 
 export function command<const T extends ArgsDef>(
-  options: CommandHelp & {
-    readonly args: T;
-    readonly rest?: VariadicArgument;
-    /**
-     * Runs the command and returns its exit code. If it returns nothing, the program exits with 0.
-     */
-    readonly run: (context: CommandInput<T>) => Promise<CommandExit> | Promise<void>;
-  },
+  options: CommandHelp &
+    CommandRules<Extract<keyof T, string>> & {
+      readonly args: T;
+      readonly rest?: VariadicArgument;
+      /**
+       * Runs the command and returns its exit code. If it returns nothing, the program exits with 0.
+       */
+      readonly run: (context: CommandInput<T>) => Promise<CommandExit> | Promise<void>;
+    },
 ): Command {
   const definitions = { ...globalArgs, ...options.args };
   const start = async (context: CommandContext): Promise<CommandExit> => {
@@ -190,7 +209,6 @@ export const group = (
       readonly defaultCommand?: string;
       /** Flags that may precede the subcommand. */
       readonly args?: ArgsDef;
-      readonly variableFlags?: readonly string[];
     },
 ): Command => ({
   defaultCommand: null,

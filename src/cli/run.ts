@@ -3,7 +3,7 @@
  * module reads no global state, so tests can run commands in-process.
  */
 import { must } from "../base/assert.ts";
-import { exitCodes } from "../base/error.ts";
+import { exitCodes, type OperatorError } from "../base/error.ts";
 import { release } from "../node/release.ts";
 import { parseCommandLine } from "./args/parse-args.ts";
 import { hasAddressVariable, type TargetFlags } from "./args/target.ts";
@@ -20,7 +20,14 @@ import { completionScript } from "./output/completion-script.ts";
 import { formatError, toOperatorError } from "./output/format-error.ts";
 import { formatHelp } from "./output/help.ts";
 import { columnsOf } from "./output/layout.ts";
-import { BrokenPipe, chooseColors, Messages, Output, type OutputSink } from "./output/output.ts";
+import {
+  BrokenPipe,
+  chooseColors,
+  Messages,
+  Output,
+  type OutputSink,
+  outputError,
+} from "./output/output.ts";
 import { Interrupted, recordInterrupt, signalExitCode } from "./signals.ts";
 
 type ProcessStream = { readonly sink: OutputSink; readonly isTerminal: boolean };
@@ -35,6 +42,8 @@ type ProcessIO = {
    * connects to the cluster that its flags select.
    */
   readonly client?: ClientContext;
+  /** Lets a script add what its other lines have done to an error before it is printed. */
+  readonly amendError?: ((error: OperatorError) => OperatorError) | undefined;
   readonly stdout: ProcessStream;
   readonly stderr: ProcessStream;
 };
@@ -49,14 +58,23 @@ export async function runCommandLine(root: NamedCommand, io: ProcessIO): Promise
     return exit;
   } catch (error) {
     // A closed pipe does not hide the failure of a command that has finished.
-    if (error instanceof BrokenPipe) return exit;
+    if (error instanceof BrokenPipe)
+      return exit !== exitCodes.ok || onlyLists(line)
+        ? exit
+        : reportError(outputError(error), context, io);
     if (error instanceof Interrupted) {
       if (error.signal === "SIGINT") recordInterrupt();
       await context.output.flush().catch(() => undefined);
       return signalExitCode(error.signal);
     }
-    return reportError(error, context);
+    return reportError(error, context, io);
   }
+}
+
+function onlyLists({ command, flags }: CommandLine): boolean {
+  const { onlyLists: rule } = command;
+  const isHelp = ["help", "version", "completion"].some((name) => flags.has(name));
+  return isHelp || rule === true || rule?.(flags) === true;
 }
 
 async function runParsed(root: NamedCommand, context: CommandContext): Promise<CommandExit> {
@@ -83,11 +101,15 @@ async function runParsed(root: NamedCommand, context: CommandContext): Promise<C
   return must(command.start, "a line without an error selects a leaf")(context);
 }
 
-async function reportError(thrown: unknown, context: CommandContext): Promise<CommandExit> {
+async function reportError(
+  thrown: unknown,
+  context: CommandContext,
+  { amendError }: ProcessIO,
+): Promise<CommandExit> {
   const { messages, output } = context;
   await output.flush().catch(() => undefined);
   const error = toOperatorError(thrown);
-  const text = formatError(error, {
+  const text = formatError(amendError?.(error) ?? error, {
     format: output.format,
     colors: messages.colors,
     columns: columnsOf(context, messages),

@@ -105,6 +105,13 @@ export function reportHealth(
       problem,
     }));
   });
+  return reportChecks(results, goal);
+}
+
+export function reportChecks(
+  results: readonly CheckResult[],
+  goal: "alive" | "ready",
+): { readonly isOk: boolean; readonly text: string } {
   const isOk = results.every(({ problem }) => problem === null);
   const lines = results.map(({ name, problem }) =>
     problem === null ? `[+]${name} ok` : `[-]${name} failed: ${problem}`,

@@ -5,7 +5,7 @@
  *
  * ```
  *    GET  /                the web UI
- *    GET  /livez, /readyz  health checks; `?verbose` lists them
+ *    GET  /livez, /readyz  health checks; `?verbose` lists them, and `?nodes` checks every node
  *    GET  /metrics         Prometheus metrics
  *    GET  /status          the status of all nodes, as JSON
  *    GET  /session         the caller's permissions
@@ -75,7 +75,7 @@ import {
   type FeedLine,
   parseControlAction,
 } from "./control-action.ts";
-import { healthResponse } from "./health.ts";
+import { type HealthPath, healthResponse, servingResponse } from "./health.ts";
 import { addKeyHeaders, authorizationsOf, challenge } from "./key-header.ts";
 import { readBatchLimits, readsSchema, repliesSchema } from "./read-batch.ts";
 import { Relay, type RelayedClient } from "./relay.ts";
@@ -93,10 +93,12 @@ export type GatewayOptions = {
   /** The nodes' addresses before they were resolved, so that the gateway can follow their names. */
   readonly namedNodes?: readonly Address[] | undefined;
   /**
-   * The node that this server belongs to. The server's health checks and metrics describe that
-   * node, or all nodes if this field is null.
+   * The node that this server belongs to, and that its health checks and metrics describe. If it is
+   * null, the metrics describe all nodes, and the health checks whether this server can serve.
    */
   readonly ownNode: NodeAddress | null;
+  /** Set for the server of `cluster up`, whose health checks cover all of its nodes. */
+  readonly isSupervised?: boolean;
   readonly clusterId: number;
   readonly keys: RoleKeys;
   /**
@@ -132,6 +134,8 @@ export type GatewayOptions = {
 export const httpLimits = {
   responseMs: 1000,
   requestMs: 5000,
+  /** How long a readiness check waits for the cluster. It outlasts an election. */
+  readyMs: 3000,
   /** How often an activity feed polls each node. */
   feedMs: 500,
   feedsMax: 32,
@@ -177,6 +181,8 @@ export class Gateway {
   }>;
   /** The open feeds, each represented by a function that closes it. */
   readonly #feeds = new Set<() => void>();
+  /** The read of a readiness check. Probes need no key, so concurrent ones share it. */
+  #probe: Promise<string | null> | null = null;
   #lastRequestAt = Number.NEGATIVE_INFINITY;
   #isStopping = false;
 
@@ -420,10 +426,8 @@ export class Gateway {
       case "GET /":
         return new Response(this.#page, { headers: pageHeaders });
       case "GET /livez":
-      case "GET /readyz": {
-        const messages = await this.#poll(this.#healthObserver);
-        return healthResponse(pathname as "/livez", messages, searchParams.has("verbose"));
-      }
+      case "GET /readyz":
+        return this.#checkHealth(pathname as HealthPath, searchParams);
       case "GET /metrics": {
         const [nodes, queues] = await Promise.all([
           this.#poll(this.#healthObserver),
@@ -458,6 +462,30 @@ export class Gateway {
       default:
         return this.#control(request);
     }
+  }
+
+  async #checkHealth(path: HealthPath, query: URLSearchParams): Promise<Response> {
+    const { ownNode, isSupervised = false } = this.#options;
+    const isVerbose = query.has("verbose");
+    if (query.has("nodes"))
+      return healthResponse(path, await this.#poll(this.#clusterObserver), isVerbose);
+    if (ownNode !== null || isSupervised)
+      return healthResponse(path, await this.#poll(this.#healthObserver), isVerbose);
+    if (path === "/livez") return servingResponse(path, null, isVerbose);
+    this.#probe ??= this.#findClusterProblem().finally(() => {
+      this.#probe = null;
+    });
+    return servingResponse(path, await this.#probe, isVerbose);
+  }
+
+  /**
+   * Returns why the cluster does not answer a linearizable read, or null if it does. The store's
+   * identity can be read during a restore too, which may have to reach the cluster through this server.
+   */
+  async #findClusterProblem(): Promise<string | null> {
+    const { cluster } = await this.#connection;
+    const outcome = await cluster.send({ operation: { kind: "identity" } }, httpLimits.readyMs);
+    return outcome.kind === "committed" ? null : toSafeMessage(outcome.failure.reason);
   }
 
   /**

@@ -69,12 +69,20 @@ export function findBuildOutput(folder: string): string | null {
 export function checkNewStoreFolder(folder: string, flag = "--data"): void {
   const output = findBuildOutput(folder);
   if (output === null || nodesInFolder(listFolder(folder)).length > 0) return;
-  throw new OperatorError({
+  throw buildOutputError({ what: "a store", folder, output, setting: flag });
+}
+
+export const buildOutputError = ({
+  what,
+  folder,
+  output,
+  setting,
+}: Readonly<Record<"what" | "folder" | "output" | "setting", string>>): OperatorError =>
+  new OperatorError({
     code: "folder-in-build-output",
-    message: `cannot create a store in ${folder}`,
+    message: `cannot create ${what} in ${folder}`,
     reason: `the folder is inside ${output}, which the next build or installation will delete`,
-    suggestions: [`pass an absolute path outside ${output} as ${flag}`],
+    suggestions: [`pass an absolute path outside ${output} as ${setting}`],
     exitCode: exitCodes.usage,
     effect: "nothing was changed",
   });
-}

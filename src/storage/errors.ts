@@ -71,12 +71,16 @@ const withoutFileSuggestion = ({ node, isAlone }: JournalLocation): Suggestion =
     : `leave node ${node} stopped: the cluster works without it while a majority is running`;
 
 /** Returns advice for any cluster size, because no log is left that would list the members. */
-const withoutLogSuggestions = ({ node }: JournalLocation): readonly Suggestion[] => [
+const withoutLogSuggestions = ({ folder, node }: JournalLocation): readonly Suggestion[] => [
   `if the cluster has other nodes and still works, leave node ${node} stopped`,
   {
     ...restoreBackupSuggestion,
     purpose: "otherwise, start a new cluster in NEW_FOLDER, and restore a backup there",
   },
+  recoverSuggestion("without a newer backup, create a new cluster from the snapshot", {
+    folder,
+    node,
+  }),
 ];
 
 /**

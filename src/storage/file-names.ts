@@ -76,6 +76,10 @@ export const findRescuedSegment = (node: NodeId, names: readonly string[]): stri
     names.includes(name),
   ) ?? null;
 
+/** Returns the node of each complete snapshot. */
+export const snapshotNodes = (names: readonly string[]): readonly NodeId[] =>
+  names.map((name) => Number(/^node(\d+)\.\d{15}\.snap$/.exec(name)?.[1])).filter(isNodeId);
+
 export const rescuedNodes = (names: readonly string[]): readonly NodeId[] =>
   names.map((name) => Number(/^node(\d+)\.rescued(\.new)?$/.exec(name)?.[1])).filter(isNodeId);
 

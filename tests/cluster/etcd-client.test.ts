@@ -10,7 +10,11 @@ testEtcdClient(async () => {
   await buildExecutable();
   const basePort = await freePorts();
   const address = `127.0.0.1:${basePort - 1}`;
-  cluster = await RealCluster.up({ size: 1, basePort, flags: [`--etcd=${address}`, "--http=off"] });
+  cluster = await RealCluster.up({
+    size: 1,
+    basePort,
+    flags: [`--etcd=${address}`, "--etcd-insecure", "--http=off"],
+  });
   await eventually("it responds", () => fetch(`http://${address}/version`).catch(() => null));
   return address;
 });

@@ -146,7 +146,7 @@ test("if the HTTP port is in use, `cluster up` picks another port, and a standal
     socket: { data: () => undefined },
   });
   const up = ["cluster", "up", "1", `--base-port=${basePort + 5}`, `--data=${folder}`];
-  const named = await runExecutable([...up, `--etcd=127.0.0.1:${basePort + 4}`]);
+  const named = await runExecutable([...up, `--etcd=127.0.0.1:${basePort + 4}`, "--etcd-insecure"]);
   expect(named.stderr).toStartWith(
     `error[port-taken]: --etcd cannot use 127.0.0.1:${basePort + 4}`,
   );

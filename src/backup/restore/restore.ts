@@ -617,6 +617,8 @@ class Restore {
     const { mark, access } = plan;
     const isMarked = access !== null;
     if (isMarked) await this.#begin(work, mark, access.relation);
+    // If this is refused, the restore has not begun.
+    else await writer.jumpOver(loaded.lastRevision);
     try {
       if (this.#largerQuotaBytes !== null)
         await awaitQuota(this.#destination, this.#largerQuotaBytes);

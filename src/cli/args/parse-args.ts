@@ -23,7 +23,7 @@ import { hasValueType, parseValue, repeatSeparator } from "./flag-values.ts";
 import { findSubcommand, suggestCommands } from "./meant-command.ts";
 import * as syntaxErrors from "./syntax-errors.ts";
 import { hasAddressVariable, isSelectedByFolder } from "./target.ts";
-import { conflictingFlags, repeatedSelector } from "./usage-errors.ts";
+import { conflictingFlags, refusedVariable, repeatedSelector } from "./usage-errors.ts";
 
 /**
  * The flags that select the data of a command. Repeating one is an error, because only the last
@@ -38,7 +38,7 @@ export async function parseCommandLine(
 ): Promise<CommandLine> {
   let command = root;
   const enter = async (word: string, load: () => Promise<Command>) =>
-    named(`${command.name} ${word}`, { variableFlags: command.variableFlags, ...(await load()) });
+    named(`${command.name} ${word}`, await load());
   const commandLineFlags = new Map<string, string>();
   const positionals: string[] = [];
   const flagWords: string[] = [];
@@ -83,6 +83,9 @@ export async function parseCommandLine(
   for (const flag of findEnvironmentFlags(command, commandLineFlags, environment))
     if (isVariableUsed(flag.definition, flags))
       collectErrors(errors, () => flags.set(flag.name, checkValue(flag, command)));
+  for (const name of command.refusedVariables ?? [])
+    if (!flags.has(name) && environment[environmentVariable(name)] !== undefined)
+      errors.push(refusedVariable(environmentVariable(name), name));
   if (isAddressOverridden(command, { flags, commandLineFlags }, environment))
     for (const name of ["nodes", "cluster-id"]) if (!commandLineFlags.has(name)) flags.delete(name);
   collectErrors(errors, () => checkArguments(command, flags, positionals));
@@ -206,22 +209,14 @@ function checkValue(flag: GivenFlag, command: NamedCommand): string {
 export const environmentVariable = (flag: string): string =>
   `RUSTY_BOAT_${flag.toUpperCase().replaceAll("-", "_")}`;
 
-/**
- * Returns whether a flag can be set through an environment variable. Three kinds of flag cannot:
- *
- * - Flags that keep the command from running, such as `--help`.
- * - Flags marked `hasVariable: false`, for example because another command already uses the
- *   variable's name.
- * - Flags that are missing from the command's `variableFlags`.
- */
-export const hasEnvironmentVariable = (
-  { variableFlags }: Command,
-  flag: string,
-  definition: ArgDef,
-): boolean =>
-  !["help", "version", "completion"].includes(flag) &&
-  !("hasVariable" in definition) &&
-  (variableFlags?.includes(flag) ?? true);
+/** The flags for the connection and the output, which have a variable in every command. */
+const commonVariableFlags = [
+  ...["nodes", "cluster-id", "secret-file", "data", "timeout"],
+  ...["json", "sexpr", "color"],
+];
+
+export const hasEnvironmentVariable = ({ variableFlags = [] }: Command, flag: string): boolean =>
+  commonVariableFlags.includes(flag) || variableFlags.includes(flag);
 
 /**
  * A flag's `variableNeeds` names a boolean flag that is defined before it. Unless that flag is on,
@@ -244,9 +239,7 @@ function findEnvironmentFlags(
 ): readonly GivenFlag[] {
   return flagsOf({ ...globalArgs, ...command.args }).flatMap(([name, definition]) => {
     const source = environmentVariable(name);
-    const value = hasEnvironmentVariable(command, name, definition)
-      ? (environment[source] ?? "")
-      : "";
+    const value = hasEnvironmentVariable(command, name) ? (environment[source] ?? "") : "";
     const isOverridden = (formats.includes(name) ? formats : [name]).some((flag) =>
       commandLineFlags.has(flag),
     );

@@ -53,6 +53,14 @@ export const repeatedSelector = (name: string): OperatorError =>
     suggestions: ["run the command once for each value"],
   });
 
+export const refusedVariable = (variable: string, flag: string): OperatorError =>
+  usageError({
+    code: "conflicting-flags",
+    message: `${variable} is set, but this command does not read it`,
+    reason: `without --${flag}, the command would do more than the variable asks for`,
+    suggestions: [`pass --${flag} on the command line`, `unset ${variable}`],
+  });
+
 /**
  * Returns the largest edit distance that still counts as a typo: a third of the word's length, but
  * at least 1.

@@ -46,11 +46,18 @@ import {
 } from "../args/flag-values.ts";
 import { clusterSecretArg } from "../args/target.ts";
 import { conflictingFlags, usageError } from "../args/usage-errors.ts";
-import { type ArgValues, type CommandContext, type CommandInput, command } from "../command.ts";
+import {
+  type ArgValues,
+  type CommandContext,
+  type CommandInput,
+  command,
+  flagNames,
+} from "../command.ts";
 import type { CommandResult } from "../output/output.ts";
 import { defaultClientUrls } from "./cluster/client-urls.ts";
 import {
   checkCertificateDates,
+  checkEtcdAccess,
   etcdArgs,
   etcdConfig,
   httpConfig,
@@ -221,12 +228,27 @@ export const nodeCommand = command({
       "join a cluster; the node becomes a voter once it has caught up",
     "rusty-boat node --id 1 --secret-file s --check --json": "print the effective configuration",
   },
+  variableFlags: [
+    ...(["id", "listen", "advertise", "advertise-client", "peers", "join"] as const),
+    ...([
+      "learner",
+      "replaces",
+      "bootstrap",
+      "insecure",
+      "repair",
+      "http",
+      "memory-fallback",
+    ] as const),
+    ...flagNames({ ...tlsArgs, ...etcdArgs, ...tuningArgs }),
+  ],
+  refusedVariables: ["check"],
   async run({ args, context }) {
     checkPeersAreNotMissing(args, context);
     const config = parseNodeConfig(args);
     checkNodeConfig(config);
     if (args["accept-copied-data"] !== true) checkInsecureFlag(args, config);
     readHttpCertificate(args);
+    checkEtcdAccess(args, { isProtected: config.secretFile !== null });
     readEtcdCertificates(args);
     if (args.check === true) {
       await checkFirstStart(config);
@@ -378,7 +400,6 @@ function configResult(config: NodeConfig): CommandResult {
   };
 }
 
-/** Parses `--join` and the flags that depend on it. Returns null if `--join` is not given. */
 /**
  * An empty variable otherwise counts as unset, and each node would then start a store of its own. A
  * manifest may still empty one of the two variables in order to use the other.
@@ -397,6 +418,7 @@ function checkPeersAreNotMissing(
   });
 }
 
+/** Parses `--join` and the flags that depend on it. Returns null if `--join` is not given. */
 function parseJoinFlags(args: NodeFlags): JoinOptions | null {
   const { join, learner = false, peers } = args;
   const replaces = args.replaces ?? null;

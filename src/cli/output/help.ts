@@ -139,9 +139,7 @@ function flagRows(command: Command, flags: readonly Flag[]): Row[] {
   const rows: Row[] = [];
   for (const [name, definition] of flags) {
     const short = aliases(definition).map((alias) => `-${alias}, `);
-    const notes = hasEnvironmentVariable(command, name, definition)
-      ? [environmentVariable(name)]
-      : [];
+    const notes = hasEnvironmentVariable(command, name) ? [environmentVariable(name)] : [];
     rows.push([
       `${short.join("")}--${name}${valueHint(name, definition)}`,
       describeArgument(definition, notes),

@@ -3,7 +3,7 @@
  * to stderr.
  *
  * The process that reads stdout may exit early, as in `| head -1`. `Output` then throws
- * `BrokenPipe`, and the program exits without an error.
+ * `BrokenPipe`, which is an error unless the command only lists.
  */
 
 import { styleText } from "node:util";
@@ -116,7 +116,9 @@ export class Output {
     } catch (error) {
       // At the prompt, the sink is another `Output`.
       if (error instanceof BrokenPipe) throw error;
-      throw errorCode(error) === "EPIPE" ? new BrokenPipe("stdout is closed") : outputError(error);
+      throw errorCode(error) === "EPIPE"
+        ? new BrokenPipe("the program that reads the output has closed the pipe")
+        : outputError(error);
     }
   }
 }
@@ -125,7 +127,7 @@ export class Output {
  * Creates the error for a failed write to stdout, for example because it is redirected to a file on
  * a full disk.
  */
-const outputError = (error: unknown): OperatorError =>
+export const outputError = (error: unknown): OperatorError =>
   new OperatorError({
     code: "stdout-failed",
     message: "cannot write the result to stdout",

@@ -4,7 +4,7 @@
  */
 
 import { unreachable } from "../../base/assert.ts";
-import { exitCodes } from "../../base/error.ts";
+import { exitCodes, type OperatorError } from "../../base/error.ts";
 import { formatSexp, type Sexp } from "../../base/sexpr.ts";
 import type { Operation } from "../../operations/command.ts";
 import { parseOperation } from "../../operations/sexpr.ts";
@@ -22,7 +22,7 @@ import {
 } from "../command.ts";
 import { clientTasks } from "../commands/client/client-commands.ts";
 import type { ClientContext } from "../commands/client/connection.ts";
-import { clientArgs, variableFlags } from "../commands/client/context.ts";
+import { clientArgs } from "../commands/client/context.ts";
 import { runOperation } from "../commands/client/run-operation.ts";
 import { shorten } from "../output/format-values.ts";
 import { BrokenPipe, type OutputSink } from "../output/output.ts";
@@ -40,6 +40,8 @@ type LineResult =
   | { readonly kind: "malformed"; readonly reason: string }
   /** The line was `.exit`. */
   | { readonly kind: "exit" };
+
+type AmendError = (error: OperatorError) => OperatorError;
 
 export class LineRunner {
   readonly #context: CommandContext;
@@ -66,7 +68,12 @@ export class LineRunner {
     return this.#isStdoutClosed;
   }
 
-  async run(text: string): Promise<LineResult> {
+  /** `amendError` can change the error of the line's command before it is printed. */
+  async run(text: string, amendError?: AmendError): Promise<LineResult> {
+    const complete = async (root: NamedCommand, words: readonly string[]): Promise<LineResult> => ({
+      kind: "completed",
+      exit: await this.#runCommand(root, words, amendError),
+    });
     const line = parseLine(text);
     const { isStdinTerminal } = this.#context;
     if (isStdinTerminal && endsWithBracket(text)) return { kind: "unfinished" };
@@ -80,18 +87,18 @@ export class LineRunner {
       case "words": {
         const reason = isStdinTerminal ? null : await this.#findHashKey(line);
         if (reason !== null) return { kind: "malformed", reason };
-        return { kind: "completed", exit: await this.#runCommand(promptCommands, line.words) };
+        return complete(promptCommands, line.words);
       }
       case "builtin":
         if (line.builtin === "exit") return { kind: "exit" };
-        return { kind: "completed", exit: await this.#runCommand(promptCommands, ["--help"]) };
+        return complete(promptCommands, ["--help"]);
       case "expression":
       case "malformed":
         break;
       default:
         return unreachable(line);
     }
-    return { kind: "completed", exit: await this.#runCommand(expressionCommand, ["--", text]) };
+    return complete(expressionCommand, ["--", text]);
   }
 
   /** Returns the reason to reject a line in which a trailing comment would be used as a key. */
@@ -106,7 +113,11 @@ export class LineRunner {
     return `${JSON.stringify(shorten(key, shownCharactersMax))} would be used as a key; put a comment on its own line, or quote the key`;
   }
 
-  #runCommand(root: NamedCommand, words: readonly string[]): Promise<CommandExit> {
+  #runCommand(
+    root: NamedCommand,
+    words: readonly string[],
+    amendError: AmendError | undefined,
+  ): Promise<CommandExit> {
     const { output, messages, isStdinTerminal, columns } = this.#context;
     // A folder overrides the address variables only as a flag.
     const { commandLineFlags } = this.#context.line;
@@ -123,6 +134,7 @@ export class LineRunner {
       argv: data === undefined ? words : [`--data=${data}`, ...words],
       environment: this.#environment,
       client: this.#client,
+      amendError,
       isStdinTerminal,
       columns,
       stdout: { sink: stdout, isTerminal: output.isTerminal },
@@ -169,7 +181,6 @@ const promptCommands = named(
       ".exit": "same as Ctrl-D; Ctrl-C cancels the running command",
     },
     tasks: clientTasks,
-    variableFlags,
   }),
 );
 

@@ -28,6 +28,8 @@ export const promptCommand = command({
     "rusty-boat client < commands.txt": "run the commands in a file, stopping at the first error",
     [`echo '(put "color" "blue")' | rusty-boat client`]: "run an s-expression",
   },
+  // Each line's own command decides whether a closed pipe is an error.
+  onlyLists: true,
   run: (call) =>
     withConnection(call, async ({ connection, context }) => {
       const { stdin, ...client } = clientOf(call);
@@ -49,7 +51,7 @@ export const promptCommand = command({
         return runTerminal({ connection, context, client: shared, dataFolder: call.args.data });
       }
       const lines = untilInterrupted(connection, splitLines(readText(stdinOf(call, "the prompt"))));
-      return runScript(new LineRunner(context, shared), lines);
+      return runScript(new LineRunner(context, shared), lines, context.messages);
     }),
 });
 

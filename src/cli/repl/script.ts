@@ -1,6 +1,7 @@
 /** Runs commands from a file or pipe, one per line. */
-import { exitCodes, OperatorError } from "../../base/error.ts";
+import { appliedState, exitCodes, OperatorError } from "../../base/error.ts";
 import type { CommandExit } from "../command.ts";
+import type { Messages } from "../output/output.ts";
 import type { LineRunner } from "./line-runner.ts";
 import { endsWithBracket, invalidLineError, parseLine } from "./parse-line.ts";
 
@@ -17,21 +18,78 @@ const lineCharactersMax = 20 << 20;
 export async function runScript(
   commands: LineRunner,
   lines: AsyncIterable<string>,
+  messages: Messages,
+): Promise<CommandExit> {
+  const progress = new ScriptProgress();
+  try {
+    return await runLines(commands, lines, progress);
+  } catch (error) {
+    throw error instanceof OperatorError ? progress.amend(error) : error;
+  } finally {
+    // A signal or a negative answer stops the script without an error.
+    if (progress.isUnreported) await messages.printLine(progress.summary);
+  }
+}
+
+async function runLines(
+  commands: LineRunner,
+  lines: AsyncIterable<string>,
+  progress: ScriptProgress,
 ): Promise<CommandExit> {
   let unfinished = "";
-  let lineNumber = 1;
   for await (const line of joinBrackets(lines)) {
     const text = unfinished + line;
-    if (commands.isStdoutClosed && hasCommand(text)) throw closedPipeError(lineNumber);
-    const result = await commands.run(text);
-    if (result.kind === "exit") return exitCodes.ok;
-    if (result.kind === "malformed") throw invalidLineError(result.reason, lineNumber);
+    if (commands.isStdoutClosed && hasCommand(text)) throw closedPipeError(progress.lineNumber);
+    const result = await commands.run(text, (error) => progress.amend(error));
+    if (result.kind === "exit") return progress.finish();
+    if (result.kind === "malformed") throw invalidLineError(result.reason, progress.lineNumber);
     if (result.kind === "completed" && result.exit !== exitCodes.ok) return result.exit;
     unfinished = result.kind === "unfinished" ? `${text}\n` : "";
-    if (unfinished === "") lineNumber += text.split("\n").length;
+    if (unfinished === "") progress.onCompleted(text);
   }
-  if (unfinished === "") return exitCodes.ok;
-  throw invalidLineError("the input ends in the middle of a command", lineNumber);
+  if (unfinished === "") return progress.finish();
+  throw invalidLineError("the input ends in the middle of a command", progress.lineNumber);
+}
+
+/** Tracks how far a script has got, so that it can say so if it stops halfway. */
+class ScriptProgress {
+  /** The first line of the current command. */
+  lineNumber = 1;
+  #state: "no-command-run" | "running" | "reported" | "finished" = "no-command-run";
+
+  get isUnreported(): boolean {
+    return this.#state === "running";
+  }
+
+  get summary(): string {
+    return `the script stopped at line ${this.lineNumber}, and the earlier lines were run`;
+  }
+
+  onCompleted(text: string): void {
+    this.lineNumber += text.split("\n").length;
+    if (this.#state === "no-command-run" && hasCommand(text)) this.#state = "running";
+  }
+
+  finish(): CommandExit {
+    this.#state = "finished";
+    return exitCodes.ok;
+  }
+
+  /** Makes the error describe the whole script, because an error about one line invites a rerun. */
+  amend(error: OperatorError): OperatorError {
+    if (this.#state !== "running") return error;
+    this.#state = "reported";
+    const { details } = error;
+    const applied = appliedState(details);
+    const own = applied === "no" ? "this line changed nothing" : details.effect;
+    return new OperatorError({
+      ...details,
+      reason: `${details.reason}; ${this.summary}`,
+      // The earlier lines may have written.
+      applied: applied === "no" ? "unknown" : applied,
+      effect: `${own ?? "this line may have been applied"}; do not run the earlier lines again`,
+    });
+  }
 }
 
 function hasCommand(text: string): boolean {
@@ -46,7 +104,6 @@ const closedPipeError = (lineNumber: number): OperatorError =>
     reason: "the program that reads its output has closed the pipe",
     suggestions: ["run the remaining lines, and redirect stdout to a file"],
     exitCode: exitCodes.environment,
-    effect: "only the earlier lines were run",
   });
 
 /**

@@ -24,6 +24,7 @@ import type { NodeStatus } from "../../client/status/node-status.ts";
 import type { EmbeddedNode } from "../../library/embedded-node.ts";
 import { callOnAbort } from "../../library/recipes/host.ts";
 import type { BackupStatus } from "../../library/status.ts";
+import { checkBackupFolder } from "../../node/backup-folder.ts";
 import { applicationGarbage } from "../../platform/application-garbage.ts";
 import { memoryLimitBytes } from "../../platform/resources.ts";
 import { describeFailure } from "../failure.ts";
@@ -108,7 +109,16 @@ export async function loadKey(
  * Returns a failure if a backup to this location can never work. The target is not contacted. A folder
  * is not examined either, because its volume can be mounted or repaired later.
  */
-export async function checkLocation(location: string): Promise<Failure | null> {
+export async function checkLocation(
+  location: string,
+  log?: BackupSettings["log"],
+): Promise<Failure | null> {
+  try {
+    const warning = checkBackupFolder(location, "`backup`");
+    if (warning !== null) log?.({ level: "warn", message: `backup: ${warning}` });
+  } catch (error) {
+    return describeFailure(error);
+  }
   try {
     if (location.startsWith("s3://")) await checkS3Settings(location, process.env);
     return null;

@@ -96,7 +96,7 @@ describe.skipIf(lacksNginx)("behind nginx", () => {
         `--http-origin=https://boat.example:8443,http://${site}`,
         "--http-path=/kept",
       ],
-      ...[`--etcd=127.0.0.1:${ports.etcd}`, "--etcd-host=etcd.example"],
+      ...[`--etcd=127.0.0.1:${ports.etcd}`, "--etcd-insecure", "--etcd-host=etcd.example"],
     ];
     for (const words of [
       node,

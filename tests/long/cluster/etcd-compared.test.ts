@@ -30,7 +30,7 @@ let cluster: RealCluster;
 
 beforeAll(buildExecutable);
 beforeEach(async () => {
-  const flags = [`--etcd=${etcd}`, "--http=off"];
+  const flags = [`--etcd=${etcd}`, "--etcd-insecure", "--http=off"];
   cluster = await RealCluster.up({ size: 1, basePort, flags });
   await eventually("the server responds", () => fetch(`http://${etcd}/version`).catch(() => null));
 });

@@ -27,7 +27,7 @@ beforeAll(async () => {
   cluster = await RealCluster.up({
     size: 3,
     basePort,
-    flags: [`--etcd=${etcd}`, "--http=off", steadyLeaderFlag],
+    flags: [`--etcd=${etcd}`, "--etcd-insecure", "--http=off", steadyLeaderFlag],
   });
   await eventually("the server responds", () => fetch(`http://${etcd}/version`).catch(() => null));
 });

@@ -86,7 +86,7 @@ test.each([
 ])(
   "on SIGTERM, `%s` finishes the in-flight calls of both gateways before the node stops",
   async (name, words) => {
-    const child = start(...words, `--http=${http}`, `--etcd=${etcd}`);
+    const child = start(...words, `--http=${http}`, `--etcd=${etcd}`, "--etcd-insecure");
     await untilOk(`http://${etcd}/health`);
     await untilOk(`http://${http}/readyz`);
     await post(etcd, "lock/lock", { name: btoa("l") });
@@ -137,7 +137,7 @@ test.each([
 ])(
   "under `%s`, /readyz and doctor report a gateway that is down until it recovers",
   async (_, words) => {
-    const { pid } = start(...words, `--http=${http}`, `--etcd=${etcd}`);
+    const { pid } = start(...words, `--http=${http}`, `--etcd=${etcd}`, "--etcd-insecure");
     await untilOk(`http://${etcd}/version`);
     const children = Bun.spawnSync(["ps", "-A", "-ww", "-o", "pid=,ppid=,args="]).stdout.toString();
     const gateway = Number(new RegExp(`(\\d+) +${pid} .*cluster etcd`).exec(children)![1]);

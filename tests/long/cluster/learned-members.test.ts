@@ -61,7 +61,7 @@ beforeAll(async () => {
   cluster = await RealCluster.up({ size: 3, basePort, flags: ["--http=off", steadyLeaderFlag] });
   access = ["--secret-file", cluster.secretFile, "--data", join(cluster.folder, "none")];
   start("cluster", "gateway", "--http", http);
-  start("cluster", "etcd", "--etcd", etcd);
+  start("cluster", "etcd", "--etcd", etcd, "--etcd-insecure");
   prompt = start("client");
   promptOutput = reader(prompt.stdout);
   boat = await connect({ nodes: first, secretFile: cluster.secretFile });
@@ -133,11 +133,12 @@ test("the gateways can still transfer leadership and remove a member", async () 
   });
 
   await step("a node that was removed does not fail the health check", async () => {
-    expect((await fetch(`http://${http}/readyz`)).status).toBe(503);
+    expect((await fetch(`http://${http}/readyz`)).status).toBe(200);
+    expect((await fetch(`http://${http}/readyz?nodes`)).status).toBe(503);
     expect(
       (await runExecutable(["cluster", "remove", "1", "--nodes", `ws://${http}`, ...access])).exit,
     ).toBe(0);
-    const check = async () => ((await fetch(`http://${http}/readyz`)).ok ? "ready" : null);
+    const check = async () => ((await fetch(`http://${http}/readyz?nodes`)).ok ? "ready" : null);
     expect(await eventually("the server is ready", check)).toBe("ready");
   });
 });

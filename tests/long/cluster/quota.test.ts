@@ -27,7 +27,7 @@ let boat: Boat;
 
 beforeAll(async () => {
   await buildExecutable();
-  const flags = [`--memory-max=${memoryMib}MiB`, `--etcd=${etcd}`];
+  const flags = [`--memory-max=${memoryMib}MiB`, `--etcd=${etcd}`, "--etcd-insecure"];
   cluster = await RealCluster.up({ size: 1, basePort, flags });
   boat = await connect({ nodes: `127.0.0.1:${basePort}`, secretFile: cluster.secretFile });
 });

@@ -67,7 +67,12 @@ describe.each(oldestAndNewest(recordings))("the files written by $release", (sto
     beforeAll(async () => {
       writeFileSync(secretFile, recordedSecret, { mode: 0o600 });
       await run("cluster up --accept-copied-data");
-      cluster = await RealCluster.up({ size: 3, basePort, folder, flags: ["--etcd", etcdAddress] });
+      cluster = await RealCluster.up({
+        size: 3,
+        basePort,
+        folder,
+        flags: ["--etcd", etcdAddress, "--etcd-insecure"],
+      });
       await waitUntilHealthy(etcdAddress);
       await eventually("the level is raised", async () =>
         (await cluster.status())["level"] === latestLevel ? true : null,

@@ -84,7 +84,12 @@ describe.skipIf(lacksRelease(lastRelease))("a cluster running the last release",
     // If a node did not respond during the first election, the cluster would stay at level 1.
     expect((await cluster.upgrade(old.executable)).exit).toBe(0);
     for (const { executable, etcdAddress } of [old, current]) {
-      const flags = [`--etcd=${etcdAddress}`, `--nodes=${url}`, `--secret-file=${secretFile}`];
+      const flags = [
+        `--etcd=${etcdAddress}`,
+        "--etcd-insecure",
+        `--nodes=${url}`,
+        `--secret-file=${secretFile}`,
+      ];
       etcdServers.push(Bun.spawn([executable, "cluster", "etcd", ...flags], { stdout: "ignore" }));
       await waitUntilHealthy(etcdAddress);
     }

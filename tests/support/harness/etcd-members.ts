@@ -57,7 +57,10 @@ export class EtcdMembers {
   url = (n: number): string => `http://${this.address(n)}`;
 
   /** Starts member `n`. The options apply only to rusty-boat, and are ignored for etcd. */
-  start(n: number, { program = executable, flags = [`--etcd=${this.address(n)}`] } = {}): void {
+  start(
+    n: number,
+    { program = executable, flags = [`--etcd=${this.address(n)}`, "--etcd-insecure"] } = {},
+  ): void {
     const peers = this.numbers.map((one) => `${one}=${this.peerAddress(one)}`).join();
     const words = this.#etcdWords?.[n - 1] ?? [
       ...[program, "node", `--id=${n}`, `--listen=${this.peerAddress(n)}`, ...flags],

@@ -26,18 +26,15 @@ test("the revision jumps once, and jumps again only if the input reaches the new
   expect([destination.sent.length, writer.warnings]).toEqual([2, []]);
 });
 
-test("a revision jump that the credential does not allow results in a warning", async () => {
+test("a credential that may not raise the revision is refused if the store is below the saved one", async () => {
   const failing = (code) => destinationOf({ reply: () => Promise.reject(clusterError(code)) });
   const destination = failing("not-permitted");
+  const current = await destination.source.currentRevision();
   const writer = new BatchWriter(destination);
-  await writer.jumpOver(50);
-  expect(writer.warnings).toEqual([]);
-  await writer.jumpOver(2 ** 47);
+  await writer.jumpOver(current);
   await writer.jumpOver(1);
-  expect(destination.sent).toHaveLength(1);
-  expect(writer.warnings).toEqual([
-    "revisions cannot jump when a named key is used, so fencing tokens may be lower than in the saved store; to raise them, run this command again with a role key",
-  ]);
+  expect([destination.sent.length, writer.warnings]).toEqual([1, []]);
+  await expect(writer.jumpOver(current + 1)).rejects.toThrow("would lower the fencing tokens");
   await expect(new BatchWriter(failing("no-leader")).jumpOver(1)).rejects.toThrow("no-leader");
 });
 

@@ -111,5 +111,7 @@ test("commands refuse to expose a store: by a wide prefix, a useless key, or an 
   expect(await create("a --write a/", plain)).toContain("error[no-secret]");
   await expect(unprotected.createKey("a", { write: "a/" })).rejects.toThrow("has no secret");
   expect(await unprotected.namedKeys()).toEqual([]);
-  expect(await run("cluster etcd", plain)).toMatch(/private store.*--etcd-insecure/s);
+  expect(await run("cluster etcd", plain)).toMatch(
+    /every process on this machine.*--etcd-insecure/s,
+  );
 });

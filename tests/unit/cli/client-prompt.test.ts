@@ -316,15 +316,44 @@ describe("the input history", () => {
 test.each([
   ["put a 1\nput b 2\n", 7],
   ["put a 1\n(put\n", 7],
-  ["put a 1\n\n# done\n", 0],
-  ["put a 1\n.exit\nput b 2\n", 0],
+  ["put a 1\n", 7],
+  ["ls\nput a 1\n", 7],
+  ["ls\n\n# done\n", 0],
+  ["ls\n.exit\nput b 2\n", 0],
 ])("if stdout is closed, the script %j exits with %d", async (stdin, exit) => {
   const cluster = new FakeCluster();
+  cluster.write("a", "0");
   const result = await client([], { cluster, stdin, isStdoutClosed: true });
   expect([result.exit, result.stderr === "", cluster.store.keys.size]).toEqual([
     exit,
     exit === 0,
     1,
+  ]);
+});
+
+test.each([
+  ["a mistyped command", "pt k v"],
+  ["an invalid flag", "put k v --ttl soon"],
+  ["a missing key", "get missing"],
+  ["a failed condition", "put n 5 --if-absent"],
+  ["a negative answer", "outcome 1-2"],
+  ["an invalid expression", "(put)"],
+  ["an open quote", 'put k "v'],
+  ["an unfinished expression", "(put"],
+])("a script that stops at %s says that its earlier lines were run", async (_, line) => {
+  const { exit, stderr } = await client([], { stdin: `# count\nincr n\n${line}\n` });
+  expect(exit).not.toBe(0);
+  expect(
+    stderr.match(/the script stopped at line 3, and the earlier lines were run/g),
+  ).toHaveLength(1);
+  expect(stderr).not.toMatch(/nothing was/);
+});
+
+test("only a script that has run no command reports that it has applied nothing", async () => {
+  const appliedBy = async (stdin: string) => (await client(["--json"], { stdin })).error.applied;
+  expect([await appliedBy("# none\npt\n"), await appliedBy("incr n\npt\n")]).toEqual([
+    "no",
+    "unknown",
   ]);
 });
 

@@ -1,7 +1,7 @@
 /** Tests when `cluster recover` reports a majority, and checks everything that it writes. */
 
 import { describe, expect, setSystemTime, test } from "bun:test";
-import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { must } from "../../../src/base/assert.ts";
 import { formatClusterId, nodeId } from "../../../src/base/ids.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
@@ -241,3 +241,27 @@ describe("the recovered cluster", () => {
     expect(stderr).toMatch(/folder-in-build-output.* as --out/s);
   });
 });
+
+test.each(["deleted", "emptied"])(
+  "a snapshot whose log was %s is recovered, and the later writes are reported as lost",
+  async (damage) => {
+    const log = logOf(1, membersOf([1]))
+      .write([put("k", "v")])
+      .advanceCommit()
+      .snapshot();
+    using old = Folder.of(log.write([put("later", "v")]).advanceCommit());
+    using out = new Folder();
+    for (const name of readdirSync(old.path).filter((one) => one.endsWith(".log")))
+      if (damage === "deleted") rmSync(old.file(name));
+      else writeFileSync(old.file(name), "");
+    const { exit, stdout } = await recover(old, "--from", "1", "--out", out.path);
+    expect([exit, stdout]).toEqual([0, expect.stringContaining("lost: writes after entry 4")]);
+    expect(stdout).toContain("using node1's snapshot");
+    const { snapshot } = await openAsNode(out, 1, clusterFileOf(out).clusterId);
+    expect(snapshot?.content.keys.size).toBe(1);
+
+    for (const name of readdirSync(old.path).filter((one) => one.endsWith(".snap")))
+      writeFileSync(old.file(name), readFileSync(old.file(name)).subarray(0, -3));
+    expect((await recover(old, "--dry-run")).stderr).toContain("no-readable-log");
+  },
+);

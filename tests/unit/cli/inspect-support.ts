@@ -138,6 +138,15 @@ export class LogWriter {
     return this;
   }
 
+  /** Records a snapshot from the leader, which replaces the log. Its file is not written. */
+  receiveSnapshot(index: number): this {
+    const last = { index: logIndex(index), term: term(this.#term) };
+    const id = { last, bytes: 100, checksum: 0 };
+    this.#journal.recordSnapshot(id, { log: "discarded", configuration: this.#members });
+    this.#flush();
+    return this;
+  }
+
   restart(): this {
     this.#journal = this.#open();
     return this;

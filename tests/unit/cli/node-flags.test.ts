@@ -137,7 +137,7 @@ describe("the effective configuration", () => {
       },
       etcd: {
         listen: { host: "127.0.0.1", port: 2379 },
-        flags: { etcd: "127.0.0.1:2379" },
+        flags: { etcd: "127.0.0.1:2379", "etcd-insecure": true },
       },
       clientUrls: ["http://127.0.0.1:2379"],
     };

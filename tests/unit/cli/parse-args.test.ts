@@ -2,6 +2,7 @@
  * Tests command-line parsing, including cases that citty gets wrong on its own, and usage errors.
  */
 import { describe, expect, test } from "bun:test";
+import { hasEnvironmentVariable } from "../../../src/cli/args/parse-args.ts";
 import type { Command } from "../../../src/cli/command.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { runArgv, type TestOptions, testCommands } from "./support.ts";
@@ -234,18 +235,17 @@ describe("the environment", () => {
 
   test("node and cluster variables have the same meaning in every command", async () => {
     const meanings = new Set<string>();
-    const visit = async (
-      { args, commands, ...own }: Command,
-      inherited?: readonly string[],
-    ): Promise<void> => {
-      const variableFlags = own.variableFlags ?? inherited;
+    const visit = async (command: Command): Promise<void> => {
       for (const name of ["id", "nodes", "cluster-id", "secret-file", "timeout"]) {
-        if (variableFlags?.includes(name) === false) continue;
-        const flag = args[name];
-        if (flag !== undefined && flag.type !== "positional" && flag.hasVariable !== false)
+        const flag = command.args[name];
+        if (
+          flag !== undefined &&
+          flag.type !== "positional" &&
+          hasEnvironmentVariable(command, name)
+        )
           meanings.add(`${name} ${flag.valueHint}`);
       }
-      for (const load of Object.values(commands ?? {})) await visit(await load(), variableFlags);
+      for (const load of Object.values(command.commands ?? {})) await visit(await load());
     };
     await visit(rootCommand);
     expect([...meanings].sort()).toEqual([

@@ -73,6 +73,7 @@ export const testCommands = named(
 
 const put = command({
   description: "Writes a key.",
+  variableFlags: ["ttl", "if-absent", "mode"],
   examples: {
     "rusty-boat client put color blue": "writes blue",
   },

@@ -237,6 +237,25 @@ test("GET and HEAD return the same headers, which stop other sites from embeddin
   expect(await (await http.ask("GET /")).text()).toStartWith("<!doctype html>");
 });
 
+test("a separate gateway is alive without any node, and ready while the cluster answers [slow]", async () => {
+  const stopped = { id: 2, address: { host: "127.0.0.1", port: await freePorts() } };
+  const statuses = (http: ReturnType<typeof startGateway>, ...paths: string[]) =>
+    Promise.all(paths.map((path) => http.status(`GET ${path}`)));
+  using serving = startGateway({ nodes: [stopped, { id: 1, address }] });
+  expect(await statuses(serving, "/livez", "/readyz")).toEqual([200, 200]);
+  expect(await (await serving.ask("GET /readyz?verbose")).text()).toBe(
+    "[+]read ok\nreadyz check passed\n",
+  );
+  using alone = startGateway({ nodes: [stopped] });
+  using supervised = startGateway({ nodes: [stopped], isSupervised: true });
+  expect(
+    await Promise.all([
+      statuses(alone, "/livez", "/readyz", "/livez?nodes"),
+      statuses(supervised, "/livez"),
+    ]),
+  ).toEqual([[200, 503, 503], [503]]);
+});
+
 test("health and metrics describe only the gateway's own node if it has one, but status describes all", async () => {
   const stopped = { id: 2, address: { host: "127.0.0.1", port: await freePorts() } };
   const nodes = [{ id: 1, address }, stopped];

@@ -17,11 +17,9 @@ import { execute } from "./run-operation.ts";
 export const consentArgs = {
   "skip-existing-queues": flag(
     "Leave out the saved jobs of queues that exist in the store, instead of failing",
-    { hasVariable: false },
   ),
   "without-auth": flag(
     "Write the keys even if etcd authentication or the saved users would be missing afterward",
-    { hasVariable: false },
   ),
 } as const;
 

@@ -4,7 +4,7 @@
  */
 import { group } from "../../command.ts";
 import { clientTasks } from "./client-commands.ts";
-import { clientArgs, variableFlags } from "./context.ts";
+import { clientArgs } from "./context.ts";
 
 /**
  * The `client` command group. Its flags may precede the subcommand, and apply to the interactive
@@ -31,5 +31,4 @@ export const clientCommand = group({
     },
   },
   args: clientArgs,
-  variableFlags,
 });

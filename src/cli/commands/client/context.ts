@@ -23,7 +23,7 @@ import {
   targetArgs,
 } from "../../args/target.ts";
 import { usageError } from "../../args/usage-errors.ts";
-import { type CommandContext, globalArgs } from "../../command.ts";
+import type { CommandContext } from "../../command.ts";
 import { escapeControl } from "../../output/format-values.ts";
 import { createInterruption, Interrupted, Signals } from "../../signals.ts";
 import type { ClientContext, CommandConnection } from "./connection.ts";
@@ -44,12 +44,6 @@ export const clientArgs = {
     { default: "5s" },
   ),
 } as const;
-
-/**
- * Environment variables set only the connection and the output of a `client` command. A variable
- * that is meant for one operation, such as RUSTY_BOAT_TTL for `lock`, would also change the others.
- */
-export const variableFlags: readonly string[] = Object.keys({ ...globalArgs, ...clientArgs });
 
 /** The context, connection and timeout that all of a command's requests share. */
 export type OperationScope = {

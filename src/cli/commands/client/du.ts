@@ -28,6 +28,7 @@ export const duCommand = command({
     "rusty-boat client du": "see what uses the most space",
     "rusty-boat client du queue/": "the size of each queue",
   },
+  onlyLists: true,
   run: (call) =>
     withConnection(call, async (scope) => {
       const { prefix = "", limit: count } = call.args;

@@ -35,6 +35,7 @@ export const exportCommand = command({
     "rusty-boat client export user/ | jq -r .key": "print the keys that start with user/",
     "rusty-boat client export --stale > rescue.jsonl": "export from a cluster without a quorum",
   },
+  onlyLists: true,
   run(call) {
     const { args } = call;
     const operation = listOperation({ ...args, values: true });

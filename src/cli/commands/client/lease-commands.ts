@@ -52,6 +52,7 @@ const listLeasesCommand = command({
   description: "List the leases, ordered by id.",
   args: clientArgs,
   examples: { "rusty-boat client lease ls": "" },
+  onlyLists: true,
   run: (call) =>
     withConnection(call, async (scope) => {
       const items: ListedLease[] = [];

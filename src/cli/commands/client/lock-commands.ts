@@ -90,6 +90,7 @@ export const lockCommand = command({
     "rusty-boat client lock db --tty -- psql < up.sql": "let psql ask for a password",
     "rusty-boat client lock deploy --show": "show the holder and the waiting processes",
   },
+  onlyLists: (flags) => flags.get("show") === "true",
   run: (call) =>
     runLockCommand(call.args.limit === undefined ? "lock" : "semaphore", call, call.args.limit),
 });
@@ -107,6 +108,7 @@ export const electCommand = command({
     "rusty-boat client elect jobs --observe": "print the leader and every leader change",
     "rusty-boat client elect jobs --show": "show the leader and the candidates",
   },
+  onlyLists: (flags) => flags.get("show") === "true" || flags.get("observe") === "true",
   run: (call) => runLockCommand("elect", call),
 });
 

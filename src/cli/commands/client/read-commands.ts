@@ -93,6 +93,7 @@ export const getCommand = command({
     "rusty-boat client get color --stale": "read even without a leader",
     "rusty-boat client get color --max-staleness 2s": "miss at most the last 2 s of writes",
   },
+  onlyLists: true,
   run(call) {
     const { args, context } = call;
     const request = { operation: getOperation(args.key, args.at), ...parseConsistency(call) };
@@ -134,6 +135,7 @@ export const listCommand = command({
     "rusty-boat client ls user/ --count-only": "count the users",
     "rusty-boat client ls --json | jq -r '.items[].key'": "for scripts",
   },
+  onlyLists: true,
   run(call) {
     const { args } = call;
     const isLatest = pickExclusive(call, ["--at", "--latest"]) === "--latest";
@@ -285,6 +287,7 @@ export const historyCommand = command({
     "rusty-boat client history color": "print the revision and value of each version",
     "rusty-boat inspect data/node1.log --key color": "include rejected and replaced writes",
   },
+  onlyLists: true,
   run(call) {
     const { key, limit } = call.args;
     const readOptions = { ...parseConsistency(call), pin: {} };

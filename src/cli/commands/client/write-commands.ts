@@ -445,6 +445,7 @@ export const outcomeCommand = command({
     ...clientArgs,
   },
   examples: { "rusty-boat client outcome 12-3": "print the outcome of request 12-3" },
+  onlyLists: true,
   run: (call) =>
     withConnection(call, async (scope) => {
       const { id } = call.args;

@@ -23,6 +23,7 @@ import { errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatClusterId, type StoreId } from "../../../base/ids.ts";
 import { NoClusterInFolderError } from "../../../connection/cluster-search.ts";
 import { formatBackupMetrics, metricsContentType } from "../../../diagnostics/metrics.ts";
+import { checkBackupFolder } from "../../../node/backup-folder.ts";
 import { hostToBind } from "../../../platform/local-hosts.ts";
 import { sleep } from "../../../platform/sleep.ts";
 import {
@@ -110,10 +111,20 @@ export const backupCommand = command({
       "keep every point in the last week restorable",
     "rusty-boat cluster backup backups --backup-key-file backup.key": "an encrypted copy",
   },
+  variableFlags: [
+    "follow",
+    "keep",
+    "backup-interval",
+    "backup-key-file",
+    "backup-recipient",
+    "metrics",
+  ],
   async run(call) {
     const { context, args } = call;
     for (const name of ["metrics", "backup-interval"] as const)
       if (args[name] !== undefined && args.follow !== true) throw needsFollowError(`--${name}`);
+    const warning = checkBackupFolder(args.target.location, "TARGET");
+    if (warning !== null) await context.messages.printLine(`warning: ${warning}`);
     const target = await targetWithKey(call);
     const printEvent = createEventPrinter(context, target.encryption);
     for (let isFirst = true, isConnected = false; !isConnected; isFirst = false) {

@@ -81,6 +81,7 @@ export const doctorCommand = command({
     "rusty-boat cluster doctor --data /var/lib/rusty-boat":
       "also check the files of a node that fails to start",
   },
+  onlyLists: true,
   async run({ args, context }) {
     const target = await resolveTarget(args).catch((error: unknown) => {
       // A folder that has lost all its logs looks as if it had no cluster.

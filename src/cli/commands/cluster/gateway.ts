@@ -26,12 +26,13 @@ import { loopbackHost } from "../../../platform/local-hosts.ts";
 import { memoryLimitBytes } from "../../../platform/resources.ts";
 import { address, flag, option } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, targetArgs } from "../../args/target.ts";
-import { type CommandContext, command } from "../../command.ts";
+import { type CommandContext, command, flagNames } from "../../command.ts";
 import { exitProcess, Signals, signalExitCode } from "../../signals.ts";
 import { resolveEndpoint } from "../client/context.ts";
 import { requestControl } from "./control-commands.ts";
 import { pendingReasons } from "./members.ts";
 import {
+  checkEtcdAccess,
   etcdArgs,
   etcdFiles,
   httpFiles,
@@ -53,13 +54,9 @@ export const gatewayCommand = command({
     }),
     ...tlsArgs,
     local: flag("Report health checks and metrics for the first node in --nodes only"),
-    // RUSTY_BOAT_INSECURE is meant for `node`, and must not open an application's private store.
-    insecure: {
-      ...flag(
-        "If the store has no secret, let everyone who reaches the server read and change it without a key",
-      ),
-      hasVariable: false,
-    },
+    insecure: flag(
+      "If the store has no secret, let everyone who reaches the server read and change it without a key",
+    ),
     ...targetArgs,
   },
   examples: {
@@ -68,6 +65,8 @@ export const gatewayCommand = command({
     "rusty-boat cluster gateway --http 0.0.0.0:443 --http-cert c.pem --http-key k.pem --nodes 10.0.0.1:7101":
       "for a cluster on other machines",
   },
+  // RUSTY_BOAT_INSECURE is meant for `node`, and must not open an application's private store.
+  variableFlags: ["http", ...flagNames(tlsArgs), "local"],
   run: ({ args, context }) =>
     reportingFailure(async () => {
       const target = await resolveTarget(args);
@@ -101,6 +100,7 @@ export const gatewayCommand = command({
             origins: args["http-origin"] ?? [],
             path: args["http-path"] ?? "",
             ownNode: args.local === true ? (nodes[0] ?? null) : null,
+            isSupervised: target.isLocalCluster && hasParent(),
             clusterId: target.clusterId,
             keys: target.keys,
             hasSecret,
@@ -151,17 +151,17 @@ export const etcdCommand = command({
     ...targetArgs,
   },
   examples: {
-    "rusty-boat cluster etcd": "let etcdctl and other etcd clients use the cluster on this machine",
+    "rusty-boat cluster etcd --etcd-insecure":
+      "let every local etcd client use the cluster on this machine",
   },
+  variableFlags: [...flagNames(etcdArgs), "local"],
   run: ({ args, context }) =>
     reportingFailure(async () => {
       const { etcd: listen = { host: loopbackHost(), port: 2379 } } = args;
       const tls = readEtcdCertificates(args);
       const target = await resolveTarget(args);
-      const isPrivate =
-        target.embeddedLog !== undefined && !(await hasStoreSecret(target, args.data));
-      if (isPrivate && args["etcd-ca"] === undefined && args["etcd-insecure"] !== true)
-        throw privateStoreError();
+      const isProtected = target.secretFile !== null || target.embeddedLog !== undefined;
+      checkEtcdAccess({ ...args, etcd: listen }, { isProtected });
       const endpoint = await resolveEndpoint(target);
       const observer = new ClusterObserver({
         ...target,
@@ -200,18 +200,6 @@ export const etcdCommand = command({
       observer.close();
     }),
 });
-
-const privateStoreError = (): OperatorError =>
-  new OperatorError({
-    code: "certificate-missing",
-    message: "the etcd API is not served for an application's private store without certificates",
-    reason: "every user of this machine could read and change all keys",
-    suggestions: [
-      "--etcd-cert FILE --etcd-key FILE --etcd-ca FILE",
-      "if you trust every process on this machine: --etcd-insecure",
-    ],
-    exitCode: exitCodes.usage,
-  });
 
 const readFaults = (data: string): Promise<readonly Faults[]> =>
   requestControl(data, { kind: "state" }, faultsTimeoutMs).then(
@@ -278,6 +266,8 @@ async function listenOn<Server>(
   }
 }
 
+const hasParent = (): boolean => process.send !== undefined;
+
 function tellParent(message: GatewayMessage): void {
   if (process.connected) process.send?.(message);
 }
@@ -335,16 +325,15 @@ async function serveUntilStopped(
   };
   report();
   const timer = setInterval(report, reportMs);
-  const hasParent = process.send !== undefined;
   const parentEnded = new Promise((resolve) => process.on("disconnect", resolve));
-  if (!hasParent || process.connected)
-    await Promise.race([signals.next(), ...(hasParent ? [parentEnded] : [])]);
+  if (!hasParent() || process.connected)
+    await Promise.race([signals.next(), ...(hasParent() ? [parentEnded] : [])]);
   clearInterval(timer);
   // A standalone gateway exits immediately on a second signal. However, a gateway with a parent
   // process ignores a second signal, which may just be a duplicate of the first. For example, a
   // service manager may signal both processes, and the parent then forwards its own signal to the
   // gateway.
-  if (!hasParent) void signals.next().then((name) => exitProcess(signalExitCode(name)));
+  if (!hasParent()) void signals.next().then((name) => exitProcess(signalExitCode(name)));
   await server.drain();
   signals.close();
 }

@@ -54,6 +54,7 @@ import { usageError } from "../../args/usage-errors.ts";
 import { command, group } from "../../command.ts";
 import { formatKey } from "../../output/format-values.ts";
 import { columnsOf, formatColumns } from "../../output/layout.ts";
+import { outputError } from "../../output/output.ts";
 import { clientArgs, type OperationScope, withConnection } from "../client/context.ts";
 import { execute } from "../client/run-operation.ts";
 import { secretFileOf } from "./secret-commands.ts";
@@ -99,12 +100,9 @@ const createCommand = command({
       "Reject the key's writes if its --write prefixes would hold more than this (default: no limit)",
       quotaSize,
     ),
-    "wide-prefixes": {
-      ...flag(
-        "Accept every prefix as written, even one such as users/1, which also covers users/12",
-      ),
-      hasVariable: false,
-    },
+    "wide-prefixes": flag(
+      "Accept every prefix as written, even one such as users/1, which also covers users/12",
+    ),
   },
   examples: {
     "(umask 077; rusty-boat cluster key create billing --write billing/ --read config/ --ttl 90d > billing.key)":
@@ -114,6 +112,7 @@ const createCommand = command({
     "(umask 077; rusty-boat cluster key create dashboard --read '*' > dashboard.key)":
       "may read all keys",
   },
+  refusedVariables: ["ttl", "quota"],
   run(call) {
     const { name, read = [], write = [], ttl = null, quota: quotaBytes } = call.args;
     const grants = prefixGrants({ read, write });
@@ -171,8 +170,36 @@ function checkPrefixes(name: string, grants: readonly Grant[]): void {
  */
 const textOf = (prefix: string): string => decodeUtf8(fromBinaryString(prefix)) ?? "";
 
-const printKey = ({ context }: OperationScope, name: string, secret: string): Promise<void> =>
-  context.output.print({ text: () => secret, json: () => ({ ok: true, name, secret }) });
+async function printKey(
+  { context: { output } }: OperationScope,
+  name: string,
+  secret: string,
+): Promise<void> {
+  try {
+    await output.print({ text: () => secret, json: () => ({ ok: true, name, secret }) });
+    await output.flush();
+  } catch (error) {
+    const { details } = error instanceof OperatorError ? error : outputError(error);
+    throw new OperatorError({
+      ...details,
+      message: `cannot write the key "${name}" to stdout`,
+      suggestions: [
+        {
+          purpose: "print it again, with the cluster secret",
+          command: "cluster key reissue",
+          args: [name],
+        },
+        {
+          purpose: "revoke it, and then create it again",
+          command: "cluster key revoke",
+          args: [name],
+        },
+      ],
+      applied: "yes",
+      effect: "the key exists, but it was not delivered",
+    });
+  }
+}
 
 /**
  * The initial timeout for asking the nodes which cluster secrets they accept. The timeout can be
@@ -184,6 +211,7 @@ const listCommand = command({
   description: "List the named keys with their permissions, and the etcd users with their roles.",
   args: clientArgs,
   examples: { "rusty-boat cluster key list": "" },
+  onlyLists: true,
   run: (call) =>
     withConnection(call, async (scope) => {
       const principals = await readPrincipals(sender(scope, "the list of named keys"));

@@ -32,6 +32,7 @@ export const logsCommand = command({
     "rusty-boat cluster logs": "the last lines of every node",
     "rusty-boat cluster logs 3 -f": "follow node3's log",
   },
+  onlyLists: true,
   async run({ args, context }) {
     const dataFolder = resolve(args.data);
     const nodes = selectNodes(dataFolder, args.node ?? null);

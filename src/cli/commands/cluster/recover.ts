@@ -18,6 +18,7 @@ import {
   siblingNotices,
   withRescueAdvice,
 } from "../../../node/rescue-advice.ts";
+import { findRescues } from "../../../node/rescue-folders.ts";
 import { checkNewStoreFolder } from "../../../node/surroundings.ts";
 import { emptyRevision } from "../../../operations/command.ts";
 import { listFolder } from "../../../platform/disk.ts";
@@ -39,7 +40,7 @@ import {
 } from "../../../storage/disaster-recovery.ts";
 import type { Disk } from "../../../storage/disk.ts";
 import { unrecoverableReasons } from "../../../storage/errors.ts";
-import { rejectionMarkName, rescuedNodes } from "../../../storage/file-names.ts";
+import { rejectionMarkName, rescuedNodes, snapshotNodes } from "../../../storage/file-names.ts";
 import { installRepairedJournal } from "../../../storage/install-repaired.ts";
 import { recoveryJumpEntries, revokesKeys } from "../../../store/recovery-jump.ts";
 import { restoreStore, storeSections } from "../../../store/snapshot-sections.ts";
@@ -61,8 +62,7 @@ export const recoverCommand = command({
     "dry-run": flag("Print which logs are readable and which writes may be lost"),
     out: option("Data folder for the new cluster", filePath("folder")),
     from: option("Node whose log to use; --dry-run recommends one", nodeName),
-    // This flag cannot be named `--nodes`. It would then be set by the RUSTY_BOAT_NODES environment
-    // variable, which already holds the node addresses for clients.
+    // `--nodes` would be set by RUSTY_BOAT_NODES, which holds the node addresses for clients.
     size: option(
       "Number of nodes in the new cluster (default: same as before)",
       countIn({ min: 1, max: nodeLimits.nodesMax, example: 3 }),
@@ -73,11 +73,13 @@ export const recoverCommand = command({
     "rusty-boat cluster recover --from 2 --out recovered":
       "then: rusty-boat cluster up --data recovered",
   },
+  refusedVariables: ["dry-run"],
+  onlyLists: (flags) => flags.get("dry-run") === "true",
   async run({ args, context }) {
     const names = listFolder(args.data);
-    const nodes = [...new Set([...nodesInFolder(names), ...rescuedNodes(names)])].sort(
-      (a, b) => a - b,
-    );
+    const nodes = [
+      ...new Set([...nodesInFolder(names), ...rescuedNodes(names), ...snapshotNodes(names)]),
+    ].sort((a, b) => a - b);
     if (nodes.length === 0) throw withRescueAdvice(noReadableLogError(args.data, []), args.data);
     const report = await withClaimedDisk(args.data, { purpose: "recover", nodes }, (disk) =>
       recover(disk, nodes, args),
@@ -106,6 +108,12 @@ async function recover(
   );
   const best = mostUpToDate(candidates);
   if (best === null) throw withRescueAdvice(noReadableLogError(args.data, candidates), args.data);
+  // A store that a node has saved is newer than the snapshot that it has left behind.
+  const isSaved = findRescues(args.data).some(
+    ({ journal, isDeclined }) => journal !== null && !isDeclined,
+  );
+  if (best.isSnapshotOnly && isSaved)
+    throw withRescueAdvice(noReadableLogError(args.data, candidates), args.data);
   const source = args.from === undefined ? best : findSourceNode(candidates, args.from);
   const loss = estimateLoss(source, candidates);
   const isRejected = disk.list().includes(rejectionMarkName(source.node));
@@ -269,7 +277,9 @@ function formatReport({
 }: RecoveryReport): readonly string[] {
   const { index, term } = source.last;
   const lines = candidates.map(formatCandidate);
-  lines.push(`using node${source.node}'s log: keeping entries up to ${index}, term ${term}`);
+  lines.push(
+    `using node${source.node}'s ${source.isSnapshotOnly ? "snapshot" : "log"}: keeping entries up to ${index}, term ${term}`,
+  );
   const isOutdated = isLessUpToDate(source.last, best.last);
   if (isOutdated) {
     lines.push(
@@ -346,6 +356,8 @@ function formatCandidate(candidate: JournalCandidate): string {
     }`;
   }
   const { last, commitIndex, damaged, hasLostEnd } = candidate;
+  if (candidate.isSnapshotOnly)
+    return `node${candidate.node}: no usable log; a snapshot remains, up to entry ${last.index}, term ${last.term}`;
   const end = hasLostEnd ? "; the end of the log is lost" : "";
   const origin = candidate.isRescued ? "rescued copy, " : "";
   const text = `node${candidate.node}: ${origin}last entry ${last.index}, term ${last.term}, committed up to ${commitIndex} or later${end}`;
@@ -407,6 +419,7 @@ function candidateJson(candidate: JournalCandidate): object {
     damaged,
     hasLostEnd,
     ...(candidate.isRescued && { isRescued: true }),
+    ...(candidate.isSnapshotOnly && { isSnapshotOnly: true }),
   };
 }
 

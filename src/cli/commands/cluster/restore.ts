@@ -92,9 +92,7 @@ const restoreArgs = {
     "The store to restore, if the target contains backups of several stores",
     storeType,
   ),
-  key: option("Restore only this key; the cluster may be in use", nonEmptyKeyType, {
-    hasVariable: false,
-  }),
+  key: option("Restore only this key; the cluster may be in use", nonEmptyKeyType),
   prefix: option(
     "Restore only the keys with this prefix; asks before it changes or deletes existing keys",
     nonEmptyKeyType,
@@ -124,12 +122,14 @@ export const restoreCommand = command({
       "preview the restore of one prefix",
     "rusty-boat cluster restore backups --verify": "check the backup",
   },
+  variableFlags: ["backup-key-file"],
+  refusedVariables: ["at", "store", "prefix", "dry-run", "verify", "abandon"],
+  onlyLists: (flags) => flags.get("dry-run") === "true",
   async run(call) {
     for (const other of ["--at", "--key", "--prefix", "--overwrite", "--dry-run"] as const)
       pickExclusive(call, ["--verify", "--abandon", other]);
     pickExclusive(call, ["--key", "--prefix"]);
     if (call.args.abandon === true) return withConnection(call, abandon);
-    if (call.args.verify !== true) checkPrefixVariable(call);
     const { at, store, "backup-key-file": file } = call.args;
     const { key, warnings } = await loadKey(call.context, { file });
     const moment = parseRestorePoint(at);
@@ -149,19 +149,6 @@ export const restoreCommand = command({
 });
 
 type RestoreArgs = CommandInput<typeof restoreArgs>["args"];
-
-/** The parser treats an empty variable as unset, which would turn this into a restore of all keys. */
-function checkPrefixVariable({ args, context }: CommandInput<typeof restoreArgs>): void {
-  if (context.environment["RUSTY_BOAT_PREFIX"] !== "" || (args.key ?? args.prefix) !== undefined)
-    return;
-  throw invalidValue({
-    source: "RUSTY_BOAT_PREFIX",
-    value: "",
-    expected: nonEmptyKeyType.expected,
-    problem: "to restore all keys, unset the variable",
-    example: "RUSTY_BOAT_PREFIX=user/",
-  });
-}
 
 const signs = { added: "+", changed: "~", deleted: "-", unchanged: "=" } as const;
 

@@ -64,6 +64,7 @@ export const clientSecretCommand = command({
     "(umask 077; rusty-boat cluster client-secret --role reader > reader-secret)":
       "with this key, clients can read and watch",
   },
+  refusedVariables: ["role"],
   async run({ args, context }) {
     const secrets = readPeerSecrets(await secretFileOf(args));
     const lines = secrets
@@ -88,6 +89,7 @@ export const rotateSecretCommand = command({
     "rusty-boat cluster rotate-secret --secret-file s --nodes 10.0.0.1:7101 --timeout 1h":
       "the command tells you when to copy the file to the other machines",
   },
+  refusedVariables: ["keep-old"],
   async run({ args, context }) {
     const path = await secretFileOf(args);
     const timeout = startTimeout({ args, context }, pollTiming.firstAttemptMs);

@@ -49,6 +49,7 @@ export const showCommand = command({
     "rusty-boat cluster show leader --full": "everything the leader knows",
     "rusty-boat cluster show --follow": "watch an election",
   },
+  onlyLists: true,
   async run({ args, context }) {
     const target = await resolveTarget(args);
     const poller = new StatusPoller();

@@ -22,6 +22,7 @@ export const statusCommand = command({
     "rusty-boat cluster status --json | jq .leader": "for scripts",
     "rusty-boat cluster status --nodes 10.0.0.1:7101": "one node is enough to find the others",
   },
+  onlyLists: true,
   async run(call) {
     const { output } = call.context;
     const target = await resolveTarget(call.args);

@@ -71,11 +71,11 @@ export const etcdArgs = {
   "etcd-cert": option("PEM file containing the certificate for --etcd", filePath()),
   "etcd-key": option("File containing the certificate's private key", filePath()),
   "etcd-ca": option(
-    "File containing the CA that signs etcd client certificates, which clients on other machines need",
+    "File containing the CA that signs etcd client certificates. --etcd needs this or --etcd-insecure",
     filePath(),
   ),
   "etcd-insecure": flag(
-    "Serve --etcd without certificates to other machines, or for an embedded store without a secret: every client that reaches it can read and change all keys",
+    "Serve --etcd without client certificates: until etcd's authentication is enabled, every client that reaches the port can read and change all keys",
   ),
   "etcd-host": option(
     "Additional host names for the JSON API on --etcd, such as the name of a reverse proxy",
@@ -137,24 +137,29 @@ const isEtcdOpen = ({ etcd: listen, "etcd-ca": clientCa }: EtcdFlags): boolean =
   listen !== undefined && !isLoopback(listen.host) && clientCa === undefined;
 
 /**
- * Reads the etcd server's certificates. Throws if other machines could connect without a client
- * certificate. `--etcd-insecure` disables this check.
+ * Throws if the etcd API would let in clients that the store otherwise keeps out, unless the user has
+ * agreed with `--etcd-insecure`. A store is protected by a secret, or by an application's data folder.
  */
-export function readEtcdCertificates(args: EtcdFlags): Certificates | null {
-  if (isEtcdOpen(args) && args["etcd-insecure"] !== true)
-    throw new OperatorError({
-      code: "certificate-missing",
-      message: "the etcd API is not served to other machines without certificates",
-      reason: "every client that reaches the port could read and change all keys",
-      suggestions: [
-        "--etcd-cert FILE --etcd-key FILE --etcd-ca FILE",
-        "use a loopback address: --etcd 127.0.0.1:2379",
-        "if you trust every machine that reaches the port: --etcd-insecure",
-      ],
-      exitCode: exitCodes.usage,
-    });
-  return readCertificates(etcdFiles(args));
+export function checkEtcdAccess(args: EtcdFlags, store: { readonly isProtected: boolean }): void {
+  if (args.etcd === undefined || args["etcd-ca"] !== undefined || args["etcd-insecure"] === true)
+    return;
+  const isLocal = isLoopback(args.etcd.host);
+  if (isLocal && !store.isProtected) return;
+  const callers = isLocal ? "every process on this machine" : "every machine that reaches the port";
+  throw new OperatorError({
+    code: "certificate-missing",
+    message: "the etcd API needs client certificates or --etcd-insecure",
+    reason: `${callers} could read and change all keys, without any credential`,
+    suggestions: [
+      "--etcd-cert FILE --etcd-key FILE --etcd-ca FILE",
+      `if you trust ${callers}, or etcd's authentication is enabled: --etcd-insecure`,
+    ],
+    exitCode: exitCodes.usage,
+  });
 }
+
+export const readEtcdCertificates = (args: EtcdFlags): Certificates | null =>
+  readCertificates(etcdFiles(args));
 
 export async function warnIfEtcdIsOpen(
   { messages }: CommandContext,

@@ -55,12 +55,19 @@ import {
   type CommandExit,
   type CommandInput,
   command,
+  flagNames,
 } from "../../command.ts";
 import { type SignalName, Signals, signalExitCode } from "../../signals.ts";
 import { acceptCopiedFiles, acceptCopyFlag, parseTuning, tuningArgs } from "../node.ts";
 import { Dashboard } from "./dashboard.ts";
 import { createEventPrinter, type EventView, eventResult } from "./events.ts";
-import { etcdArgs, etcdConfig, readEtcdCertificates, warnIfEtcdIsOpen } from "./tls.ts";
+import {
+  checkEtcdAccess,
+  etcdArgs,
+  etcdConfig,
+  readEtcdCertificates,
+  warnIfEtcdIsOpen,
+} from "./tls.ts";
 
 const httpAddress: ValueType<Address | "off"> = {
   valueHint: "host:port",
@@ -113,7 +120,10 @@ export const upCommand = command({
     "rusty-boat cluster up --detach": "run in the background",
     "rusty-boat cluster up 3 --data /tmp/b --base-port 7201": "run a second cluster",
   },
+  variableFlags: ["base-port", "repair", "http", ...flagNames(etcdArgs), ...flagNames(tuningArgs)],
+  onlyLists: true,
   async run({ args, context }) {
+    checkEtcdAccess(args, { isProtected: true });
     const plan = await planUnlessInUse(args);
     if (plan.file.secretFile !== null) readPeerSecrets(plan.file.secretFile);
     checkConfigs(plan, args);

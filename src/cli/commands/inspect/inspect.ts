@@ -106,6 +106,9 @@ export const inspectCommand = command({
     "rusty-boat inspect data/node*.log --verify": "check the files of all nodes",
     "rusty-boat inspect data/node1.log -f --kind put --json": "follow all writes",
   },
+  variableFlags: ["backup-key-file"],
+  // The exit code of these two is a verdict, which a closed pipe must not turn into 0.
+  onlyLists: (flags) => flags.get("verify") !== "true" && !flags.has("diff"),
   async run(call) {
     const { rest, context } = call;
     const plan = parsePlan(call);

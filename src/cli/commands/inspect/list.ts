@@ -20,7 +20,6 @@ import {
   type LoggedEntry,
   LogReader,
   type LogRecord,
-  type LogScan,
   LogStream,
   type Replay,
   readRecords,
@@ -29,6 +28,7 @@ import {
   type UnreadablePart,
   unfinishedWriteText,
 } from "./log-reader.ts";
+import { reportMissingEntries } from "./missing-entries.ts";
 import { hasFilter, involvesKey, isSelected, type ListOptions } from "./selection.ts";
 
 /**
@@ -78,7 +78,7 @@ export async function listLogs(
     await addRecords(printer, withTimes(stream.records(), new EntryTimes(log)));
     await printer.endLog();
     const { scan } = stream;
-    await warnOfMissingStart(scan, options, context);
+    await reportMissingEntries(stream, options, context.messages);
     if (scan.error !== null) throw scan.error;
     if (scan.unreadable === null) continue;
     if (!hasFilter(options)) await printer.printUnfinishedWrite?.(scan.unreadable);
@@ -109,19 +109,6 @@ async function addRecords(
     if (isInterrupted()) break;
   }
   return count;
-}
-
-/** Warns if the requested entries are older than the first entry in the available files. */
-async function warnOfMissingStart(
-  { log, indexBefore }: LogScan,
-  { key, from }: ListOptions,
-  { messages }: CommandContext,
-): Promise<void> {
-  const first = from ?? (key === null ? null : 1);
-  if (first === null || first > indexBefore) return;
-  await messages.printLine(
-    `${escapeControl(log.path)}: the log begins at entry ${indexBefore + 1}; older entries are not available`,
-  );
 }
 
 class RecordPrinter implements LogPrinter {
@@ -212,8 +199,10 @@ export async function followLog(
   context: CommandContext,
 ): Promise<CommandExit> {
   if (log.active === null) throw notFollowableError(log.path);
-  const scan = scanLog(log);
-  await warnOfMissingStart(scan, plan.options, context);
+  const stream = new LogStream(log);
+  for (const _ of stream.records());
+  const { scan } = stream;
+  await reportMissingEntries(stream, plan.options, context.messages);
   const reader = new LogReader();
   const follower = new LogFollower(log.path, log.active, reader);
   const printer = createPrinter([log], plan, context);

@@ -125,6 +125,8 @@ export function scanAsAtStartup(log: LogFiles): LogScan {
 export class LogStream {
   readonly #log: LogFiles;
   #scan: LogScan | null = null;
+  /** The ranges of entries that the node never wrote, because it received a snapshot instead. */
+  readonly skipped: { readonly from: number; readonly to: number }[] = [];
 
   constructor(log: LogFiles) {
     this.#log = log;
@@ -139,8 +141,18 @@ export class LogStream {
     const steps = scanRecords(this.#log.files, options);
     const reader = new LogReader();
     let step = steps.next();
-    for (; step.done !== true; step = steps.next())
+    let lastIndex = 0;
+    for (; step.done !== true; step = steps.next()) {
+      const { record } = step.value.located;
+      if (record.kind === "header") lastIndex = record.previous.index;
+      if (record.kind === "entry") lastIndex = record.entry.index;
+      if (record.kind === "snapshot" && record.log !== "kept") {
+        const { index } = record.id.last;
+        if (index > lastIndex) this.skipped.push({ from: lastIndex + 1, to: index });
+        lastIndex = index;
+      }
       yield reader.addReplaced(step.value.file, step.value.located);
+    }
     this.#scan = toLogScan(this.#log, step.value);
   }
 }

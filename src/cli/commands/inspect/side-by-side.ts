@@ -32,6 +32,7 @@ import {
   LogStream,
   unfinishedWriteText,
 } from "./log-reader.ts";
+import { reportMissingEntries } from "./missing-entries.ts";
 import { isEntrySelected, type ListOptions } from "./selection.ts";
 
 /**
@@ -175,6 +176,7 @@ export async function printSideBySide(
       "voted-for": states.map((state) => `${state?.votedFor ?? "-"}`),
     }),
   );
+  for (const { stream } of columns) await reportMissingEntries(stream, options, messages);
   for (const { unreadable, error } of scans)
     if (unreadable !== null && error === null)
       await messages.printLine(unfinishedWriteText(unreadable));

@@ -123,7 +123,7 @@ describe.each([
     });
 
     test("serves WebSocket and etcd clients as a gateway", async () => {
-      const lines = ["cluster gateway", "cluster etcd --etcd 127.0.0.1:2379"];
+      const lines = ["cluster gateway", "cluster etcd --etcd 127.0.0.1:2379 --etcd-insecure"];
       const gateways = lines.map((line) => start(follower, commandOf(line), variables));
       try {
         const url = "ws://127.0.0.1:7100";

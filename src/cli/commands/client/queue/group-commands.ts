@@ -43,6 +43,7 @@ const groupsCommand = command({
     ...clientArgs,
   },
   examples: { "rusty-boat client queue groups hooks": "" },
+  onlyLists: true,
   run: (call) =>
     withQueue(call, async (calls, keys) => {
       const { output, messages } = call.context;

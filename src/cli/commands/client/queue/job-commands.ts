@@ -139,6 +139,7 @@ const showCommand = command({
     "rusty-boat client queue show mail": "",
     "rusty-boat client queue show mail welcome/7": "",
   },
+  onlyLists: true,
   run: (call) =>
     withQueue(call, async (calls, keys) => {
       const { output } = call.context;
@@ -204,6 +205,7 @@ const jobsCommand = command({
     "rusty-boat client queue jobs mail delayed": "",
     "rusty-boat client queue jobs mail failed --json": "include data and stack traces",
   },
+  onlyLists: true,
   run(call) {
     const { STATE: positional, state = positional } = call.args;
     if (state === undefined)
@@ -312,6 +314,7 @@ const schedulesCommand = command({
   description: "List the schedules of a queue, with their next, last and skipped runs.",
   args: { name, ...clientArgs },
   examples: { "rusty-boat client queue schedules mail": "" },
+  onlyLists: true,
   run: (call) =>
     withQueue(call, async (calls, keys) => {
       const { output, messages } = call.context;
