@@ -207,7 +207,7 @@ test("a named key that cannot be printed is reported, with a way to get it [slow
   });
   expect([exit, stderr]).toEqual([
     7,
-    expect.stringContaining("rusty-boat cluster key reissue app"),
+    expect.stringContaining("rusty-boat cluster key reissue app --secret-file"),
   ]);
   expect((await run(`cluster key reissue app ${flags}`)).stdout).toStartWith("named:");
 });

@@ -57,8 +57,8 @@ test("an empty key or an invalid limit is a usage error", async () => {
   expect((await client(["history", ""])).exit).toBe(2);
 });
 
-test("on a terminal, history mentions that --limit has cut off older versions", async () => {
-  const options = { cluster: await clusterWithHistory(), stderr: "terminal" } as const;
+test("history mentions that its limit has cut off older versions, also in a pipe", async () => {
+  const options = { cluster: await clusterWithHistory() };
   const hint = "there are more versions";
   expect((await client(["history", "k", "--limit", "2"], options)).stderr).toContain(hint);
   expect((await client(["history", "k", "--limit", "3"], options)).stderr).not.toContain(hint);

@@ -153,6 +153,16 @@ test("`limits` sets and removes the size limit for groups, and keeps it when ano
   expect(JSON.parse((await run("show hooks --group acme --json")).stdout).bytes).toBe(bytes);
 });
 
+test("`groups` says when its limit leaves groups out", async () => {
+  const { queue, run } = await flood();
+  const { length } = await queue.groups();
+  for (const limit of [length - 1, length, 1000]) {
+    const { groups, more } = JSON.parse((await run(`groups hooks --limit ${limit} --json`)).stdout);
+    expect([groups.length, more]).toEqual([Math.min(limit, length), limit < length]);
+    expect((await run(`groups hooks --limit ${limit}`)).stderr.includes("more groups")).toBe(more);
+  }
+});
+
 test("a full group is marked, and `add` names its limit", async () => {
   const { queue, run } = await flood();
   const [{ bytes }] = await queue.groups();

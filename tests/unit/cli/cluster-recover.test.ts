@@ -1,7 +1,7 @@
 /** Tests when `cluster recover` reports a majority, and checks everything that it writes. */
 
 import { describe, expect, setSystemTime, test } from "bun:test";
-import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { must } from "../../../src/base/assert.ts";
 import { formatClusterId, nodeId } from "../../../src/base/ids.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
@@ -240,6 +240,15 @@ describe("the recovered cluster", () => {
     expect([exit, readdirSync(out.path)]).toEqual([2, []]);
     expect(stderr).toMatch(/folder-in-build-output.* as --out/s);
   });
+});
+
+test("a leftover snapshot is not preferred to the store that its node has saved", async () => {
+  const log = logOf(1, membersOf([1])).snapshot();
+  using old = Folder.of(log.write([put("later", "v")]).advanceCommit());
+  mkdirSync(old.file("rescued"));
+  renameSync(old.file("node1.log"), old.file("rescued/node1.rescued"));
+  const { exit, stderr } = await recover(old, "--dry-run");
+  expect([exit, stderr]).toEqual([6, expect.stringContaining(old.file("rescued"))]);
 });
 
 test.each(["deleted", "emptied"])(

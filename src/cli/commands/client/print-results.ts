@@ -411,7 +411,9 @@ export async function printList(
     text: () => lines.format(items, { isLast }),
     json: () => listJson(list),
   });
-  if (output.format !== "text" || !hasMore || !messages.isTerminal) return;
+  if (output.format !== "text" || !hasMore) return;
+  // A list has no default limit, so a script that passes one has got what it asked for.
+  if (truncatedBy === "by-limit" && !messages.isTerminal) return;
   const hint =
     truncatedBy === "by-limit" ? "raise the limit" : 'continue with (list (after "KEY"))';
   await messages.printLine(`there are more keys; ${hint}`);
@@ -461,14 +463,14 @@ export async function printHistory(
       })),
     }),
   });
-  if (output.format === "text" && hasMore && messages.isTerminal)
+  if (output.format === "text" && hasMore)
     await messages.printLine("there are more versions; raise the limit");
 }
 
 type LeaseList = Pick<Extract<Reply, { kind: "leases-listed" }>, "now" | "items" | "hasMore">;
 
 export async function printLeases(
-  { context: { output } }: OperationScope,
+  { context: { output, messages } }: OperationScope,
   { now, items, hasMore }: LeaseList,
 ): Promise<void> {
   // The remaining time is clamped to 0, because an expired lease stays listed until the log entry
@@ -496,4 +498,6 @@ export async function printLeases(
       more: hasMore,
     }),
   });
+  if (output.format === "text" && hasMore)
+    await messages.printLine("there are more leases; `lease ls` prints all of them");
 }

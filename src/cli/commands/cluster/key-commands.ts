@@ -52,7 +52,7 @@ import {
 import { resolveTarget } from "../../args/target.ts";
 import { usageError } from "../../args/usage-errors.ts";
 import { command, group } from "../../command.ts";
-import { formatKey } from "../../output/format-values.ts";
+import { formatKey, shellQuote } from "../../output/format-values.ts";
 import { columnsOf, formatColumns } from "../../output/layout.ts";
 import { outputError } from "../../output/output.ts";
 import { clientArgs, type OperationScope, withConnection } from "../client/context.ts";
@@ -184,11 +184,7 @@ async function printKey(
       ...details,
       message: `cannot write the key "${name}" to stdout`,
       suggestions: [
-        {
-          purpose: "print it again, with the cluster secret",
-          command: "cluster key reissue",
-          args: [name],
-        },
+        `print it again with the cluster secret: rusty-boat cluster key reissue ${shellQuote(name)} --secret-file FILE`,
         {
           purpose: "revoke it, and then create it again",
           command: "cluster key revoke",

@@ -12,6 +12,7 @@ import {
   readLimits,
 } from "../../../../library/queue/queue-limits.ts";
 import { describeLimits } from "../../../../library/queue/queue-texts.ts";
+import { storeLimits } from "../../../../operations/command.ts";
 import { groupSizeMax, queueLimitMax } from "../../../../operations/queues/queue-limits.ts";
 import {
   countIn,
@@ -37,7 +38,7 @@ const groupsCommand = command({
   description: "List the groups in a queue, largest backlog of waiting and delayed jobs first.",
   args: {
     name,
-    limit: option("Maximum number of groups", countIn({ min: 1, max: 1000, example: 100 }), {
+    limit: option("Maximum number of groups", countIn({ min: 1, max: 1_000_000, example: 100 }), {
       default: "20",
     }),
     ...clientArgs,
@@ -47,7 +48,11 @@ const groupsCommand = command({
   run: (call) =>
     withQueue(call, async (calls, keys) => {
       const { output, messages } = call.context;
-      const groups = await listGroups(calls.root, keys, { limit: call.args.limit });
+      const { limit } = call.args;
+      // One more group shows whether the list is complete. Beyond one page, all groups are read.
+      const options = limit < storeLimits.listKeysMax ? { limit: limit + 1 } : {};
+      const groups = await listGroups(calls.root, keys, options);
+      const more = groups.splice(limit).length > 0;
       const limits = await readLimits(calls, keys, {});
       if (groups.length === 0 && output.format === "text")
         return await messages.printLine(
@@ -67,8 +72,10 @@ const groupsCommand = command({
       const heading = formatCountsLine([...countNames, sizeCell("size")], "group");
       await output.print({
         text: () => [output.colors.dim(heading), ...rows].join("\n"),
-        json: () => ({ ok: true, name: call.args.name, groups }),
+        json: () => ({ ok: true, name: call.args.name, groups, more }),
       });
+      if (more && output.format === "text")
+        await messages.printLine("there are more groups; raise --limit");
     }),
 });
 
