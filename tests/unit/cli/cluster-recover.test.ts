@@ -266,6 +266,8 @@ test.each(["deleted", "emptied"])(
     const { exit, stdout } = await recover(old, "--from", "1", "--out", out.path);
     expect([exit, stdout]).toEqual([0, expect.stringContaining("lost: writes after entry 4")]);
     expect(stdout).toContain("using node1's snapshot");
+    const { candidates } = JSON.parse((await recover(old, "--dry-run", "--json")).stdout);
+    expect(candidates).toMatchObject([{ isSnapshotOnly: true, hasLostEnd: true }]);
     const { snapshot } = await openAsNode(out, 1, clusterFileOf(out).clusterId);
     expect(snapshot?.content.keys.size).toBe(1);
 

@@ -246,6 +246,11 @@ test("a separate gateway is alive without any node, and ready while the cluster 
   expect(await (await serving.ask("GET /readyz?verbose")).text()).toBe(
     "[+]read ok\nreadyz check passed\n",
   );
+  {
+    const failure = { kind: "no-leader", reason: "there is no leader" };
+    using _ = spyOn(Connection.prototype, "send").mockResolvedValue({ kind: "failed", failure });
+    expect(await statuses(serving, "/livez", "/readyz")).toEqual([200, 503]);
+  }
   using alone = startGateway({ nodes: [stopped] });
   using supervised = startGateway({ nodes: [stopped], isSupervised: true });
   expect(
