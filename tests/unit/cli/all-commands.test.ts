@@ -13,7 +13,7 @@ import { useFastMachine } from "../../support/harness/fast-machine.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import { runProgram } from "../../support/harness/real-cluster.ts";
 import { client } from "./client-support.ts";
-import { Folder, segmentedLog } from "./inspect-support.ts";
+import { Folder, LogWriter, put, register, segmentedLog } from "./inspect-support.ts";
 import { runArgv } from "./support.ts";
 
 useFastMachine();
@@ -95,8 +95,19 @@ test("a closed pipe ends a dry run quietly, but does not hide or change a verdic
   expect(await exitOf("cluster", "recover", "--dry-run", `--data=${folder.path}`)).toBe(0);
   const log = folder.file("node1.log");
   expect(await exitOf("inspect", log, "--verify")).toBe(7);
-  writeFileSync(log, readFileSync(log).fill(0xff, 20, 30));
-  expect(await exitOf("inspect", log, "--verify")).toBe(6);
+  const logOf = (node: number) =>
+    new LogWriter(node)
+      .enterTerm(1, 1)
+      .write(["leader", register, put("k", `${node}`)])
+      .advanceCommit();
+  using conflicting = Folder.of(logOf(1), logOf(2));
+  expect(
+    await exitOf(
+      "inspect",
+      conflicting.file("node1.log"),
+      `--diff=${conflicting.file("node2.log")}`,
+    ),
+  ).toBe(1);
 });
 
 test("every command that serves etcd's API with a secret needs a CA or consent, also on loopback", async () => {
@@ -118,9 +129,9 @@ test("every command that serves etcd's API with a secret needs a CA or consent, 
   }
   expect(existsSync(folder.file("data"))).toBe(false);
   expect((await run(`${lines.node} ${flags} --etcd-insecure`)).exit).toBe(0);
-  expect((await run(`${lines.node} ${flags} --etcd-ca=ca.pem`)).stderr).not.toContain(
-    "--etcd-insecure",
-  );
+  expect(
+    (await run(`${lines.node} ${flags} --etcd-ca=ca.pem --etcd-advertise=https://db:2379`)).stderr,
+  ).not.toContain("--etcd-insecure");
   const withoutSecret = `node --id=1 --check --insecure --data=${folder.file("data")}`;
   expect((await run(`${withoutSecret} --etcd=127.0.0.1:2379`)).exit).toBe(0);
   expect((await run(`${withoutSecret} --etcd=0.0.0.0:2379`)).stderr).toContain(
