@@ -27,6 +27,7 @@ export {
   type SettledOutcome,
   TimeoutError,
 } from "./library/errors.ts";
+export type { CutJob, DisposeOptions } from "./library/host/disposal.ts";
 export type { Lease } from "./library/lease.ts";
 export type { Held, Lock, LockOptions } from "./library/lock.ts";
 export type { Health, HealthOptions } from "./library/monitoring/monitor.ts";
@@ -79,7 +80,6 @@ export type {
 export type { Worker } from "./library/queue/worker/worker.ts";
 export type { Range } from "./library/range.ts";
 export type { HistoryOptions, ListOptions, PagesOptions, Version } from "./library/reads.ts";
-export type { CutJob, DisposeOptions } from "./library/recipes/disposal.ts";
 export type { Mirror, MirrorOptions, MirrorUpdate } from "./library/recipes/mirror.ts";
 export type { RateLimitOptions, RateLimitResult } from "./library/recipes/rate-limit.ts";
 export type {

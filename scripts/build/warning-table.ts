@@ -2,7 +2,7 @@
  * Generates the table of the library's warnings. The compiler rejects a warning whose code has no
  * description here.
  */
-import type { WarningCode } from "../../src/library/recipes/warnings.ts";
+import type { WarningCode } from "../../src/library/warnings.ts";
 import { table } from "./reference-pages.ts";
 
 const meanings: Readonly<Record<WarningCode, string>> = {

@@ -13,7 +13,6 @@ import type { Boat } from "../library/boat.ts";
 import type { CallOptions } from "../library/calls.ts";
 import type { Entry } from "../library/entry.ts";
 import { BoatError } from "../library/errors.ts";
-import { type ForwardedErrorCode, warn } from "../library/recipes/warnings.ts";
 import type {
   Transaction,
   TxnCondition,
@@ -21,6 +20,7 @@ import type {
   TxnStep,
   VersionCondition,
 } from "../library/transaction.ts";
+import { type ForwardedErrorCode, warn } from "../library/warnings.ts";
 import { counterKeyOf, windowKeyOf, windowMark } from "../operations/counter-keys.ts";
 import { storeLimits } from "../operations/limits.ts";
 import { invalidArgument } from "./options.ts";

@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import { Boat } from "../library/boat.ts";
 import { BoatError } from "../library/errors.ts";
-import { type ForwardedErrorCode, warn } from "../library/recipes/warnings.ts";
+import { type ForwardedErrorCode, warn } from "../library/warnings.ts";
 import { type Count, Counters } from "./counters.ts";
 import { checkRedisOptions, type Refusals } from "./options.ts";
 

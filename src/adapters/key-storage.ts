@@ -1,7 +1,7 @@
 /** Where the adapters for Keyv and unstorage keep their values: in ordinary keys, or in a cache. */
 import type { Boat } from "../library/boat.ts";
 import type { Entry } from "../library/entry.ts";
-import type { PublicCalls } from "../library/recipes/host.ts";
+import type { PublicCalls } from "../library/host/host.ts";
 import { storeLimits } from "../operations/limits.ts";
 
 /** @internal */

@@ -9,7 +9,7 @@
  */
 import { Boat } from "../library/boat.ts";
 import { BoatError } from "../library/errors.ts";
-import { type ForwardedErrorCode, warn } from "../library/recipes/warnings.ts";
+import { type ForwardedErrorCode, warn } from "../library/warnings.ts";
 import { type KeyStorage, keyStorageOf, storedTtlMs } from "./key-storage.ts";
 import { deleteAll, pagesOf } from "./keyv/batches.ts";
 import { Instances } from "./keyv/instances.ts";

@@ -2,7 +2,7 @@
  * Fails calls at once while the cluster is known to be unreachable. An outage begins with a call that
  * times out because no leader responds, and ends when the client's probe gets a reply.
  */
-import type { Host } from "../library/recipes/host.ts";
+import type { Host } from "../library/host/host.ts";
 
 /** How long the probe continues after a failed call. Without a probe, the next call is sent. */
 const probeMs = 5000;

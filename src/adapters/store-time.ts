@@ -5,7 +5,7 @@
  */
 import { Boat } from "../library/boat.ts";
 import type { CallOptions } from "../library/calls.ts";
-import type { Host } from "../library/recipes/host.ts";
+import type { Host } from "../library/host/host.ts";
 
 const readingAgeMsMax = 1000;
 

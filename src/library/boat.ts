@@ -49,6 +49,17 @@ import {
 } from "./entry.ts";
 import { type Hint, replyError } from "./errors.ts";
 import { type HoldArguments, Holdings } from "./holdings.ts";
+import {
+  type CutJob,
+  type DisposeOptions,
+  deliverReports,
+  finalBackupMs,
+  timeoutIn,
+  windDown,
+} from "./host/disposal.ts";
+import type { Host } from "./host/host.ts";
+import { Latches } from "./host/latches.ts";
+import { Reconnection } from "./host/reconnection.ts";
 import type { Lease } from "./lease.ts";
 import type { Held, Lock, LockOptions } from "./lock.ts";
 import { type Health, type HealthOptions, Monitor } from "./monitoring/monitor.ts";
@@ -67,16 +78,6 @@ import * as queues from "./queue-requests.ts";
 import type { Range } from "./range.ts";
 import type { HistoryOptions, ListOptions, PagesOptions, Version } from "./reads.ts";
 import * as reads from "./reads.ts";
-import {
-  type CutJob,
-  type DisposeOptions,
-  deliverReports,
-  finalBackupMs,
-  timeoutIn,
-  windDown,
-} from "./recipes/disposal.ts";
-import type { Host } from "./recipes/host.ts";
-import { Latches } from "./recipes/latches.ts";
 import { Mirror, type MirrorOptions } from "./recipes/mirror.ts";
 import {
   type RateLimitOptions,
@@ -85,10 +86,8 @@ import {
   refundRateLimit,
   resetRateLimit,
 } from "./recipes/rate-limit.ts";
-import { Reconnection } from "./recipes/reconnection.ts";
 import { transact as runTransaction } from "./recipes/transact.ts";
 import type { Tx } from "./recipes/tx.ts";
-import { warn } from "./recipes/warnings.ts";
 import { type ClusterStatus, querySpace, queryStatus } from "./status.ts";
 import { keysOfSecret } from "./target.ts";
 import {
@@ -104,6 +103,7 @@ import {
   type TxnTimedStep,
   transact,
 } from "./transaction.ts";
+import { warn } from "./warnings.ts";
 import { explainUnservedWatch, type Watch, Watches, type WatchOptions } from "./watch.ts";
 import type { DeleteOptions, ExpireOptions, IncrementOptions, PutOptions } from "./writes.ts";
 import * as writes from "./writes.ts";

@@ -29,13 +29,13 @@ import { withStack, withStackOfCall } from "./call-stack.ts";
 import { atOnce, type CallOptions, type Calls, callOptions } from "./calls.ts";
 import { encodeValue, isLongerThan } from "./entry.ts";
 import { BoatError, closedError, replyError } from "./errors.ts";
+import { lastStepDelayMsMax, lastStepMs, type ReleaseLimits } from "./host/disposal.ts";
+import { sleep } from "./host/host.ts";
 import { Lease } from "./lease.ts";
 import { type Held, Lock, type LockOptions, lockLostError } from "./lock.ts";
 import { NestedLocks } from "./nested-locks.ts";
-import { lastStepDelayMsMax, lastStepMs, type ReleaseLimits } from "./recipes/disposal.ts";
-import { sleep } from "./recipes/host.ts";
-import { warn } from "./recipes/warnings.ts";
 import { isTraced, traced } from "./tracing.ts";
+import { warn } from "./warnings.ts";
 
 type Work<T> = (held: Held) => T | Promise<T>;
 

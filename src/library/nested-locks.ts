@@ -9,8 +9,8 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { Clock } from "../base/clock.ts";
 import { formatLockName, type LockName } from "../client/locks/lock-queue.ts";
-import { callAfter } from "./recipes/host.ts";
-import { warnOnce } from "./recipes/warnings.ts";
+import { callAfter } from "./host/host.ts";
+import { warnOnce } from "./warnings.ts";
 
 /**
  * How long a nested call waits before the warning. A callback may start a call without awaiting it,

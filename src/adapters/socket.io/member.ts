@@ -18,8 +18,8 @@ import { errorCode, errorMessage } from "../../base/error.ts";
 import type { Boat } from "../../library/boat.ts";
 import type { Message, Subscription } from "../../library/channels/subscription.ts";
 import { BoatError } from "../../library/errors.ts";
-import { callOnAbort, type Host, sleep } from "../../library/recipes/host.ts";
-import { Retries } from "../../library/recipes/retries.ts";
+import { callOnAbort, type Host, sleep } from "../../library/host/host.ts";
+import { Retries } from "../../library/host/retries.ts";
 import {
   type Call,
   callTypes,

@@ -3,7 +3,7 @@
 import { errorMessage } from "../../base/error.ts";
 import type { Boat } from "../../library/boat.ts";
 import { BoatError } from "../../library/errors.ts";
-import { limitedWarnings } from "../../library/recipes/warnings.ts";
+import { limitedWarnings } from "../../library/warnings.ts";
 import { checkRedisOptions, type Refusals } from "../options.ts";
 import { messagePack } from "./message-pack.ts";
 

@@ -6,8 +6,8 @@
 import { errorCode } from "../../base/error.ts";
 import type { Boat } from "../../library/boat.ts";
 import type { Listed } from "../../library/entry.ts";
-import { type Host, sleep } from "../../library/recipes/host.ts";
-import { Retries } from "../../library/recipes/retries.ts";
+import { type Host, sleep } from "../../library/host/host.ts";
+import { Retries } from "../../library/host/retries.ts";
 import type { TxnListStep, TxnStep } from "../../library/transaction.ts";
 import { channelKeyOf } from "../../operations/channel-keys.ts";
 import {

@@ -22,7 +22,7 @@ import { errorMessage, OperatorError } from "../../base/error.ts";
 import { noRevision, noStore, type StoreId } from "../../base/ids.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
 import type { EmbeddedNode } from "../../library/embedded-node.ts";
-import { callOnAbort } from "../../library/recipes/host.ts";
+import { callOnAbort } from "../../library/host/host.ts";
 import type { BackupStatus } from "../../library/status.ts";
 import { checkBackupFolder } from "../../node/backup-folder.ts";
 import { applicationGarbage } from "../../platform/application-garbage.ts";

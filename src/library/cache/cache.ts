@@ -42,10 +42,10 @@ import {
 } from "../entry.ts";
 import { hasCode, quote, replyError } from "../errors.ts";
 import { checkNameType } from "../holdings.ts";
+import type { PublicCalls } from "../host/host.ts";
 import { namespacedRequests } from "../namespace.ts";
 import type { AsJson } from "../queue/json-types.ts";
-import type { PublicCalls } from "../recipes/host.ts";
-import { warnOnce } from "../recipes/warnings.ts";
+import { warnOnce } from "../warnings.ts";
 import { deleteLargeRange } from "../writes.ts";
 import type { EntryReads } from "./entry-reads.ts";
 import { type Loads, parseIfJson } from "./loads.ts";

@@ -17,7 +17,7 @@ import type { Calls } from "../calls.ts";
 import { decodeValue, parseJson } from "../entry.ts";
 import { hasCode, quote, TimeoutError } from "../errors.ts";
 import { type JsonLimit, toJson } from "../json-value.ts";
-import { limitedWarnings } from "../recipes/warnings.ts";
+import { limitedWarnings } from "../warnings.ts";
 import type { EntryReads } from "./entry-reads.ts";
 import type { EntryRead } from "./local-copies.ts";
 

@@ -6,7 +6,7 @@ import { type FullGroup, formatFullGroup } from "../../client/failure.ts";
 import type { QueueLimits } from "../../operations/queues/queue-limits.ts";
 import { atOnce, type CallOptions } from "../calls.ts";
 import { fullGroupError, fullGroupOf } from "../errors.ts";
-import type { Host } from "../recipes/host.ts";
+import type { Host } from "../host/host.ts";
 import { keysOfQueue, type QueueCalls } from "./jobs.ts";
 import { type GroupInfo, readGroup } from "./queue-groups.ts";
 import { readLimits } from "./queue-limits.ts";

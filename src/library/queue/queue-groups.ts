@@ -21,10 +21,10 @@ import { checkCount, checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions, limitsIn } from "../calls.ts";
 import { decodeKey, type Entry, encodeKey } from "../entry.ts";
 import { hasCode } from "../errors.ts";
+import type { Host } from "../host/host.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Query } from "../queue-requests.ts";
 import type { PagesOptions } from "../reads.ts";
-import type { Host } from "../recipes/host.ts";
 import { encodeGroup } from "./job-selector.ts";
 import {
   isFullError,

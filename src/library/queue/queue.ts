@@ -5,7 +5,7 @@
 
 import { argumentError } from "../arguments.ts";
 import type { CallOptions } from "../calls.ts";
-import { type Host, sleep } from "../recipes/host.ts";
+import { type Host, sleep } from "../host/host.ts";
 import { isTraced, traced } from "../tracing.ts";
 import {
   type AddedJob,

@@ -25,8 +25,8 @@ import { checkArgument, checkOptions, fieldError } from "../arguments.ts";
 import { type CallOptions, callOptions, limitsIn } from "../calls.ts";
 import { type Entry, encodeKey, isLongerThan } from "../entry.ts";
 import { hasCode, racesLostError } from "../errors.ts";
+import type { Host } from "../host/host.ts";
 import type { KeyCalls } from "../key-calls.ts";
-import type { Host } from "../recipes/host.ts";
 import { notReserved, type Reservable, reserve } from "../recipes/reservations.ts";
 import type { JobTrace } from "../tracing.ts";
 import {

@@ -3,11 +3,10 @@
  * corresponding steps are appended to the commit in the order in which the calls were made.
  */
 import { checkFields, checkValue } from "../arguments.ts";
+import { type Host, notify } from "../host/host.ts";
 import { markAbsolute } from "../namespace.ts";
-import { type Host, notify } from "../recipes/host.ts";
-import { ObservedRejection } from "../recipes/observed-rejection.ts";
-import { warnOnce } from "../recipes/warnings.ts";
 import type { AnyTxnResult, AnyTxnStep, Scheduled, TxnCondition } from "../transaction.ts";
+import { warnOnce } from "../warnings.ts";
 import { bullmqJobOptions } from "./bullmq-options.ts";
 import { cancelSteps, signalStep } from "./job-changes.ts";
 import { traceAdd, withTrace } from "./job-tracing.ts";
@@ -24,6 +23,7 @@ import {
   outcomeOfAdd,
   type QueueKeys,
 } from "./jobs.ts";
+import { ObservedRejection } from "./observed-rejection.ts";
 
 /** Options for `tx.add`. */
 export type TxJobOptions = JobOptions & {

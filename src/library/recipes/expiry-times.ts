@@ -6,8 +6,8 @@
  * If it came from a local clock that is behind, the key could expire at once.
  */
 import type { CallOptions } from "../calls.ts";
+import type { Host } from "../host/host.ts";
 import { checkOwnExpiry, type PutOptions } from "../writes.ts";
-import type { Host } from "./host.ts";
 
 /** @internal */
 export type OwnExpiry = Pick<PutOptions, "ttlMs" | "expiresAt">;

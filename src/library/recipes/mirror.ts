@@ -10,12 +10,12 @@ import { checkOptions, checkValue } from "../arguments.ts";
 import { abortError, type CallOptions, callOptions } from "../calls.ts";
 import { type Change, copyChange, type Entry, encodeBound, encodeKey } from "../entry.ts";
 import { closedError, quote } from "../errors.ts";
+import { callOnAbort, type Host, notify, sleep } from "../host/host.ts";
+import { Retries } from "../host/retries.ts";
+import { isGap, waitUntilServed } from "../host/watch-start.ts";
+import { warn } from "../warnings.ts";
 import type { Watch } from "../watch.ts";
-import { callOnAbort, type Host, notify, sleep } from "./host.ts";
-import { Retries } from "./retries.ts";
 import { type StandardSchema, type TypedEntry, toTypedEntry } from "./schema.ts";
-import { warn } from "./warnings.ts";
-import { isGap, waitUntilServed } from "./watch-start.ts";
 
 /**
  * Options for `mirror`. `timeoutMs` limits the initial read of the keys and the wait for the watch

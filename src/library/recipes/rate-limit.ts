@@ -8,8 +8,8 @@ import { argumentError, checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions, limitsIn } from "../calls.ts";
 import { checkedKey } from "../entry.ts";
 import { checkNameType } from "../holdings.ts";
+import type { Host } from "../host/host.ts";
 import { type Admission, checkRate, type Rate } from "../transaction.ts";
-import type { Host } from "./host.ts";
 
 /** Options for `rateLimit`. */
 export type RateLimitOptions = Rate & CallOptions;

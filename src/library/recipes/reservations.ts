@@ -13,9 +13,9 @@
 
 import type { CallOptions } from "../calls.ts";
 import { BoatError } from "../errors.ts";
+import { type Host, sleep } from "../host/host.ts";
 import { markAbsolute } from "../namespace.ts";
 import type { TxnCondition } from "../transaction.ts";
-import { type Host, sleep } from "./host.ts";
 
 /**
  * The maximum number of keys that a transaction reserves, or checks for reservations, individually.

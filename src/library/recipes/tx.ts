@@ -18,6 +18,7 @@ import {
   type Value,
 } from "../entry.ts";
 import { BoatError, quote, replyError } from "../errors.ts";
+import type { Host, PublicCalls } from "../host/host.ts";
 import { explainFullGroup } from "../queue/full-groups.ts";
 import { findJob } from "../queue/job-lookup.ts";
 import type { StoredJob } from "../queue/job-types.ts";
@@ -28,7 +29,6 @@ import type { AnyTxnStep } from "../transaction.ts";
 import { encodeExpiry, type IncrementOptions, type PutOptions } from "../writes.ts";
 import type { ExpiredReads } from "./expired-reads.ts";
 import { ExpiryTimes, type OwnExpiry } from "./expiry-times.ts";
-import type { Host, PublicCalls } from "./host.ts";
 import { PendingReads, tooLargeError } from "./pending-reads.ts";
 import { ReadRevision } from "./read-revision.ts";
 import { isInexact, ReadSet, rangeOfKey } from "./read-set.ts";

@@ -9,7 +9,7 @@ import { noColors, toPrintable } from "../../../src/cli/output/output.ts";
 import { Client } from "../../../src/connection/client.ts";
 import { sampleLine } from "../../../src/diagnostics/metrics.ts";
 import { connect } from "../../../src/index.ts";
-import { warn } from "../../../src/library/recipes/warnings.ts";
+import { warn } from "../../../src/library/warnings.ts";
 import { createLogger } from "../../../src/node/logger.ts";
 import { useBench } from "../library/recipe-support.ts";
 import { client } from "./client-support.ts";

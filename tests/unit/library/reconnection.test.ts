@@ -1,7 +1,7 @@
 /** Tests which backoffs end with an outage, and that waiting for its end costs one request. */
 import { expect, mock, test } from "bun:test";
 import { BoatError, TimeoutError } from "../../../src/library/errors.ts";
-import { Reconnection } from "../../../src/library/recipes/reconnection.ts";
+import { Reconnection } from "../../../src/library/host/reconnection.ts";
 import { settle } from "../../support/harness/stubs.ts";
 
 const timeout = (code: string) => new TimeoutError(code, { code, applied: "no" });

@@ -1,6 +1,6 @@
 /** Tests that warnings from recipes are never dropped silently and never flood the output. */
 import { afterEach, expect, mock, spyOn, test } from "bun:test";
-import { limitedWarnings, warn, warnOnce } from "../../../src/library/recipes/warnings.ts";
+import { limitedWarnings, warn, warnOnce } from "../../../src/library/warnings.ts";
 
 afterEach(() => mock.restore());
 const listen = () => spyOn(process, "emitWarning").mockImplementation(() => {}).mock.calls;

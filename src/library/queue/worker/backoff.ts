@@ -1,6 +1,6 @@
 /** Computes the delay before a job's next attempt from the `backoffFor` and `backoffMs` options. */
 import { checkDelay } from "../../arguments.ts";
-import { type Host, sleep } from "../../recipes/host.ts";
+import { type Host, sleep } from "../../host/host.ts";
 import type { Reports } from "./job-reports.ts";
 import type { TakenJob } from "./taken-job.ts";
 import { backoffMsDefault, type Settings } from "./work-options.ts";

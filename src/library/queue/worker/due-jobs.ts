@@ -5,8 +5,8 @@
  */
 import { clockAgeMsMax } from "../../../operations/queues/timed-steps.ts";
 import { hasCode } from "../../errors.ts";
-import { type Host, sleep } from "../../recipes/host.ts";
-import { Retries } from "../../recipes/retries.ts";
+import { type Host, sleep } from "../../host/host.ts";
+import { Retries } from "../../host/retries.ts";
 import type { ChangeBatch } from "../../watch.ts";
 import type { QueueKeys } from "../jobs.ts";
 import type { JobReply } from "./job-source.ts";

@@ -4,9 +4,9 @@
  */
 import { parseTimedName } from "../../../operations/queues/queue-keys.ts";
 import type { CallOptions } from "../../calls.ts";
+import { type Host, sleep } from "../../host/host.ts";
+import { Retries } from "../../host/retries.ts";
 import { atOneRevision } from "../../reads.ts";
-import { type Host, sleep } from "../../recipes/host.ts";
-import { Retries } from "../../recipes/retries.ts";
 import { failureTimeOf, resolveFailedJob } from "../failed-jobs.ts";
 import { failureKey } from "../job-list.ts";
 import { failedJob } from "../job-lookup.ts";

@@ -2,8 +2,8 @@
  * Retries the commits of jobs whose writes were rejected because the store is full. These jobs keep
  * their leases and commit once there is space, without running their handlers again.
  */
-import { type Host, sleep } from "../../recipes/host.ts";
-import { Retries } from "../../recipes/retries.ts";
+import { type Host, sleep } from "../../host/host.ts";
+import { Retries } from "../../host/retries.ts";
 import { unlessFull } from "../jobs.ts";
 
 /** The delay is short because jobs should finish soon after an operator has freed space. */

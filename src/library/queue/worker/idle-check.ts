@@ -5,7 +5,7 @@
  */
 import { parseQueueKey, type QueueKeyKind } from "../../../operations/queues/queue-keys.ts";
 import { atOnce, inBackground } from "../../calls.ts";
-import type { Host } from "../../recipes/host.ts";
+import type { Host } from "../../host/host.ts";
 import type { QueueKeys } from "../jobs.ts";
 import type { JobReply } from "./job-source.ts";
 

@@ -3,7 +3,7 @@
  * time, and claims nothing while a suspect has the worker to itself. A handler that waits for
  * another job of its queue would therefore wait forever, unless the worker lifts these rules.
  */
-import { callAfter, type Host } from "../../recipes/host.ts";
+import { callAfter, type Host } from "../../host/host.ts";
 import type { QueueKeys } from "../jobs.ts";
 import { countJobs } from "../queue-admin.ts";
 import { observeResultWaits, pendingResultWaits, type ResultWait } from "../result-waits.ts";

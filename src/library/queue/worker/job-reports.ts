@@ -5,8 +5,8 @@
 
 import { pluralize } from "../../../base/plural.ts";
 import { BoatError } from "../../errors.ts";
-import { type Host, notify } from "../../recipes/host.ts";
-import { type ForwardedErrorCode, limitedWarnings } from "../../recipes/warnings.ts";
+import { type Host, notify } from "../../host/host.ts";
+import { type ForwardedErrorCode, limitedWarnings } from "../../warnings.ts";
 import { describeThrown, formatStack, type JobError } from "../job-errors.ts";
 import type { QueueKeys } from "../jobs.ts";
 import type { TakenJob } from "./taken-job.ts";

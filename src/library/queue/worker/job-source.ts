@@ -3,7 +3,7 @@
  * queue's limits and the worker's own `limit`.
  */
 import { labelBytesMax } from "../../../operations/queues/timed-steps.ts";
-import type { Host } from "../../recipes/host.ts";
+import type { Host } from "../../host/host.ts";
 import type { Scheduled } from "../../transaction.ts";
 import { type QueueKeys, unlessFull } from "../jobs.ts";
 import { untilAnswered } from "./completions.ts";

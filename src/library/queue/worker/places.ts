@@ -3,8 +3,8 @@ import { noDeadline } from "../../../base/ids.ts";
 import type { Guard } from "../../../client/window/guards.ts";
 import type { Operation } from "../../../operations/command.ts";
 import { encodeKey } from "../../entry.ts";
+import { callOnAbort, type Host } from "../../host/host.ts";
 import { addPrefix } from "../../namespace.ts";
-import { callOnAbort, type Host } from "../../recipes/host.ts";
 import { type AnyTxnStep, encodeTransaction } from "../../transaction.ts";
 
 type WindowHost = Pick<Host, "window" | "wait">;

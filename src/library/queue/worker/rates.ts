@@ -4,7 +4,7 @@
  * refunds the charge. If a conflict makes the handler run again, the worker adds another charge.
  */
 import { limitKey, rateKey } from "../../../operations/queues/queue-keys.ts";
-import { type Host, sleep } from "../../recipes/host.ts";
+import { type Host, sleep } from "../../host/host.ts";
 import type { Admission } from "../../transaction.ts";
 import type { QueueKeys } from "../jobs.ts";
 import { readLimits } from "../queue-limits.ts";

@@ -3,8 +3,8 @@
  * job. If the handler throws, the job is retried, snoozed or moved to the failed jobs.
  */
 import { BoatError } from "../../errors.ts";
+import { callAfter, callOnAbort, type Host, sleep } from "../../host/host.ts";
 import { markAbsolute } from "../../namespace.ts";
-import { callAfter, callOnAbort, type Host, sleep } from "../../recipes/host.ts";
 import { type Conflict, runUntilCommitted } from "../../recipes/transact.ts";
 import type { Tx } from "../../recipes/tx.ts";
 import { type JobMessage, within } from "../../tracing.ts";

@@ -5,10 +5,10 @@
 import { toSafeMessage } from "../../../base/safe-message.ts";
 import { parseTrigger } from "../../../operations/queues/queue-keys.ts";
 import { type BoatError, quote } from "../../errors.ts";
+import { Alarm } from "../../host/alarm.ts";
+import { type Host, retryMs } from "../../host/host.ts";
+import { Retries } from "../../host/retries.ts";
 import type { KeyCalls } from "../../key-calls.ts";
-import { Alarm } from "../../recipes/alarm.ts";
-import { type Host, retryMs } from "../../recipes/host.ts";
-import { Retries } from "../../recipes/retries.ts";
 import { isFullError, type QueueKeys } from "../jobs.ts";
 import { setBackMsMax } from "../schedule-times.ts";
 import { rewindSchedules, runTrigger, type SkippedRun } from "../schedules.ts";

@@ -3,8 +3,8 @@
  * restores.
  */
 import type { Entry } from "../../entry.ts";
-import { type Host, retryMs, sleep } from "../../recipes/host.ts";
-import { Retries } from "../../recipes/retries.ts";
+import { type Host, retryMs, sleep } from "../../host/host.ts";
+import { Retries } from "../../host/retries.ts";
 import type { QueueKeys, Signal } from "../jobs.ts";
 
 type SignalsOptions = {

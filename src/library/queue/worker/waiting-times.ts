@@ -5,7 +5,7 @@
 
 import { realTimeMin } from "../../../operations/clock-operations.ts";
 import { positionOfRunning, timeOfStamp } from "../../../operations/queues/queue-keys.ts";
-import type { Host } from "../../recipes/host.ts";
+import type { Host } from "../../host/host.ts";
 import type { QueueKeys } from "../jobs.ts";
 import type { TakenJob } from "./taken-job.ts";
 

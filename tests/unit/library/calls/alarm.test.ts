@@ -1,6 +1,6 @@
 /** Tests the alarm that recipes use to sleep until a deadline or a wake-up. */
 import { afterEach, expect, test } from "bun:test";
-import { Alarm } from "../../../../src/library/recipes/alarm.ts";
+import { Alarm } from "../../../../src/library/host/alarm.ts";
 import { restoreStubs } from "../../../support/harness/stubs.ts";
 import { ManualClock } from "./support.ts";
 

@@ -1,6 +1,6 @@
 /** Tests how workers and locks share the time allowed for disposing of a client. */
 import { expect, mock, test } from "bun:test";
-import { finalBackupMs, timeoutIn, windDown } from "../../../../src/library/recipes/disposal.ts";
+import { finalBackupMs, timeoutIn, windDown } from "../../../../src/library/host/disposal.ts";
 import { ManualClock } from "./support.ts";
 
 test.each([

@@ -1,7 +1,7 @@
 /** Tests the helpers that recipes use to sleep and to call listeners. */
 import { afterEach, expect, test } from "bun:test";
 import { getMaxListeners } from "node:events";
-import { callAfter, notify, sleep } from "../../../../src/library/recipes/host.ts";
+import { callAfter, notify, sleep } from "../../../../src/library/host/host.ts";
 import { restoreStubs, stub } from "../../../support/harness/stubs.ts";
 import { listenerCount, ManualClock } from "./support.ts";
 

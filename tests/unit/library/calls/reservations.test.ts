@@ -5,7 +5,7 @@
 
 import { describe, expect, test } from "bun:test";
 import { BoatError } from "../../../../src/library/errors.ts";
-import { Latches } from "../../../../src/library/recipes/latches.ts";
+import { Latches } from "../../../../src/library/host/latches.ts";
 import { conditionsMax, ReadSet, rangeOfKey } from "../../../../src/library/recipes/read-set.ts";
 import {
   reservablesOfReads,

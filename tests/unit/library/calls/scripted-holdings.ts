@@ -3,7 +3,7 @@ import { mock } from "bun:test";
 import * as holders from "../../../../src/client/locks/lock-holder.ts";
 import * as runners from "../../../../src/connection/lock-runner.ts";
 import { Holdings } from "../../../../src/library/holdings.ts";
-import { LongWrites } from "../../../../src/library/recipes/long-writes.ts";
+import { LongWrites } from "../../../../src/library/host/long-writes.ts";
 import { idleWindow } from "../../../support/harness/idle-window.ts";
 import { stub } from "../../../support/harness/stubs.ts";
 import { address, listenerCount, ManualClock } from "./support.ts";

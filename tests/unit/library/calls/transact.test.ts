@@ -1,8 +1,8 @@
 /** Tests `transact` on a scripted store: reads, retries and the limits on a single run. */
 import { afterEach, describe, expect, mock, test } from "bun:test";
 import { TimeoutError } from "../../../../src/library/errors.ts";
+import { Latches } from "../../../../src/library/host/latches.ts";
 import { ExpiredReads } from "../../../../src/library/recipes/expired-reads.ts";
-import { Latches } from "../../../../src/library/recipes/latches.ts";
 import { conditionsMax, ReadSet } from "../../../../src/library/recipes/read-set.ts";
 import * as reservations from "../../../../src/library/recipes/reservations.ts";
 import { runUntilCommitted, transact } from "../../../../src/library/recipes/transact.ts";

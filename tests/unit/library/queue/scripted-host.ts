@@ -5,8 +5,8 @@
 
 import { beforeEach, expect } from "bun:test";
 import { BoatError } from "../../../../src/library/errors.ts";
-import { Latches } from "../../../../src/library/recipes/latches.ts";
-import { LongWrites } from "../../../../src/library/recipes/long-writes.ts";
+import { Latches } from "../../../../src/library/host/latches.ts";
+import { LongWrites } from "../../../../src/library/host/long-writes.ts";
 import { floorLevel } from "../../../../src/machine/feature-level.ts";
 import { endNoteMark } from "../../../../src/operations/queues/job-record.ts";
 import { queueKeysOf } from "../../../../src/operations/queues/queue-keys.ts";

@@ -3,7 +3,7 @@
  * two of those requests, the client's window does not know that a write is unfinished.
  */
 import { pluralize } from "../../base/plural.ts";
-import { warn } from "./warnings.ts";
+import { warn } from "../warnings.ts";
 
 /** @internal */
 export class LongWrites {

@@ -1,8 +1,8 @@
 /**
  * Emits the library's warnings. They are process warnings, so the runtime's flags can silence them.
  */
-import type { Clock } from "../../base/clock.ts";
-import { toSafeMessage } from "../../base/safe-message.ts";
+import type { Clock } from "../base/clock.ts";
+import { toSafeMessage } from "../base/safe-message.ts";
 
 /** @internal The codes of the warnings. scripts/build/warning-table.ts must describe each one. */
 export type WarningCode =
