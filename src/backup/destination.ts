@@ -1,11 +1,9 @@
 /** The cluster that an import or a restore writes to. */
 
 import { exitCodes, OperatorError } from "../base/error.ts";
-import type { FeatureLevel } from "../base/ids.ts";
 import { classifyReply, type Failure } from "../client/failure.ts";
 import type { Connection } from "../connection/connection.ts";
 import { type Page, readPages } from "../connection/pages.ts";
-import { floorLevel } from "../machine/feature-level.ts";
 import type { ListOperation, Operation, Reply } from "../operations/command.ts";
 import { restoringCaller } from "../operations/identity.ts";
 import { skippingEntries } from "./cache-entries.ts";
@@ -13,7 +11,6 @@ import { BackupSource, type NodeAccess } from "./source.ts";
 
 type Sent = {
   readonly operation: Operation;
-  readonly levelMin: FeatureLevel;
   readonly onBehalfOf?: string;
 };
 
@@ -81,9 +78,7 @@ export class Destination {
    */
   async send(operation: Operation, timeouts = 1): Promise<Reply> {
     const { wording, timeoutMs = 5000 } = this.#options;
-    // Any level accepts the keys of a queue as plain puts, but a low one would run its jobs wrongly.
-    const sent = { operation, levelMin: floorLevel };
-    const request = this.isRestoring ? { ...sent, onBehalfOf: restoringCaller } : sent;
+    const request = this.isRestoring ? { operation, onBehalfOf: restoringCaller } : { operation };
     if (wording !== undefined) return wording.send(request, timeouts * timeoutMs);
     this.throwIfAborted();
     const outcome = await this.connection.send(request, timeouts * timeoutMs);

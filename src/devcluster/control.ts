@@ -69,8 +69,8 @@ export type ClusterState = {
   readonly states: Readonly<Record<string, string>>;
   readonly partition: string | null;
   readonly added: NodeId | null;
-  /** The recent changes of the faults, oldest first. Supervisors up to 0.11.0 omit it. */
-  readonly faults?: readonly Faults[];
+  /** The recent changes of the faults, oldest first. */
+  readonly faults: readonly Faults[];
 };
 
 type ControlReply =

@@ -7,7 +7,7 @@
  */
 import { type FeedMessage, statusOf } from "../client/status/cluster-activity.ts";
 import type { NodeStatus } from "../client/status/node-status.ts";
-import { floorLevel, latestLevel } from "../machine/feature-level.ts";
+import { floorLevel } from "../machine/feature-level.ts";
 
 const removedProblem = "it was removed from the cluster";
 
@@ -58,12 +58,7 @@ const isReady: readonly Check[] = [
     name: "leader",
     findProblem: (status) => {
       if (status?.role === "removed") return removedProblem;
-      // A leader of an earlier release serves at any level.
-      if (
-        status?.role === "leader" &&
-        status.supportedLevel >= latestLevel &&
-        status.level < floorLevel
-      )
+      if (status?.role === "leader" && status.level < floorLevel)
         return `it has not raised the feature level to ${floorLevel} yet`;
       return status === null || status.leader === null ? "no leader is known" : null;
     },

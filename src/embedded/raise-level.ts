@@ -37,17 +37,7 @@ const timing = {
    * level upgrade.
    */
   heldBackPollMs: 500,
-  /** How long `open` waits for a cluster to reach the floor. Its other nodes may still be down. */
-  floorMs: 5000,
 } as const;
-
-/**
- * Gives a cluster with several members the time to reach the floor level, so that the application's
- * first calls do not fail under a leader of the previous release.
- */
-export async function waitForFloor({ reachedFloor }: Admission): Promise<void> {
-  await Promise.race([reachedFloor, pause(timing.floorMs)]);
-}
 
 type Parts = {
   readonly node: Pick<Admission, "raiseLevel">;

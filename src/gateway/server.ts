@@ -46,7 +46,6 @@ import { formatMetrics, metricsContentType } from "../diagnostics/metrics.ts";
 import { requestError } from "../library/errors.ts";
 import { keyCallsOf } from "../library/key-calls.ts";
 import { QueueMetrics } from "../library/monitoring/queue-metrics.ts";
-import { floorLevel } from "../machine/feature-level.ts";
 import { type Operation, type Reply, storeLimits } from "../operations/command.ts";
 import { isReadOperation } from "../operations/declarations.ts";
 import { operationSchema, replySchema } from "../operations/encoding.ts";
@@ -586,11 +585,7 @@ export class Gateway {
   ): Promise<{ readonly replies: readonly Reply[]; readonly failure: Failed["failure"] | null }> {
     const { consistency, timeoutMs } = how;
     const { cluster } = await this.#connection;
-    const send = (operation: Operation) => {
-      // A cluster below the floor level would store a queue's pause or limits without acting on them.
-      const levelMin = operation.kind === "txn" ? floorLevel : undefined;
-      return cluster.send({ operation, consistency, levelMin }, timeoutMs);
-    };
+    const send = (operation: Operation) => cluster.send({ operation, consistency }, timeoutMs);
     const deadline = performance.now() + timeoutMs;
     const replies: Reply[] = [];
     let bytes = 0;

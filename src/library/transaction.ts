@@ -4,7 +4,6 @@ import { emptyBytes } from "../base/bytes.ts";
 import { describeValue } from "../base/describe-value.ts";
 import { idLimits } from "../base/ids.ts";
 import type { Committed } from "../connection/connection.ts";
-import { floorLevel } from "../machine/feature-level.ts";
 import {
   type Compare,
   getOperation,
@@ -240,14 +239,6 @@ export type Transaction<Step extends TxnStep | TxnListStep | TxnTimedStep = TxnS
 
 const call = "txn";
 
-const floored = Symbol("floored");
-
-/**
- * @internal Spread this object into the options of a transaction that a cluster below the floor
- * level would accept, but not act on. Only a leader of the previous release serves such a cluster.
- */
-export const atFloorLevel: object = { [floored]: true };
-
 /** @internal */
 export async function transact(
   calls: Requests,
@@ -257,12 +248,11 @@ export async function transact(
   checkOptions(options, callOptions, call);
   const operation = encodeTransaction(transaction);
   const traced = withTracedValues(transaction);
-  const how = floored in options ? { levelMin: floorLevel } : undefined;
   try {
     const { reply } = await (traced === null
-      ? calls.send(operation, options, how)
+      ? calls.send(operation, options)
       : sendTraced({ plain: operation, traced }, (one, settings) =>
-          calls.send(one, options, { ...how, ...settings }),
+          calls.send(one, options, settings),
         ));
     return toTxnResult(operation, reply);
   } catch (error) {

@@ -113,8 +113,7 @@ export function checkNotFounder(
 
 /**
  * Throws if a running member would create a second cluster after losing its disk. Returns false if
- * no node has responded. The leader makes this check too, but it knows only its own settings, and a
- * leader of 0.11.0 does not refuse.
+ * no node has responded. The leader makes this check too, but it knows only its own settings.
  */
 export async function checkMayJoin(
   { id, join, advertise }: NodeConfig,

@@ -25,7 +25,6 @@ import { checkLogNotLost } from "./lost-log-guard.ts";
 import type { NodeHost } from "./node-host.ts";
 import { type OpenNode, openNode, type StartingNode } from "./open-node.ts";
 import { pollUntil } from "./poll.ts";
-import { reachFloor } from "./reach-floor.ts";
 import { withRescueAdvice } from "./rescue-advice.ts";
 import { type ServingNode, serveNode } from "./serve-node.ts";
 import { stopGracefully } from "./stop-node.ts";
@@ -47,8 +46,6 @@ export type Admission = {
   readonly level: FeatureLevel | null;
   /** Raises the feature level to the latest one if this node is the only member. */
   readonly raiseLevel: () => Promise<RaiseOutcome>;
-  /** Resolves once the cluster is at the floor level or above, or the node stops. */
-  readonly reachedFloor: Promise<void>;
   /** Returns the store's current size, as counted against the quota. */
   readonly storeBytes: () => number;
 };
@@ -179,21 +176,18 @@ async function becomeMember(
 ): Promise<void> {
   const { config, log, keys, journal, replica, start } = node;
   const { identity } = journal;
-  const reachedFloor = reachFloor({ config, keys, replica, log, signal });
   const onMember = (): void =>
     listener.onAdmitted({
       cluster: replica.cluster,
       members: memberIds(replica.state.membership.current),
       level: start.isLogEmpty ? null : replica.levelInLog(),
       raiseLevel: () => raiseLevel(node, signal),
-      reachedFloor,
       storeBytes: () => {
         const { pacing } = replica.applier.machine;
         return (pacing?.memoryBytes() ?? 0) - (pacing?.evictableBytes?.() ?? 0);
       },
     });
-  const membership = { config, identity, start, replica, log, keys, signal, onMember };
-  await Promise.all([updateMembership(membership), reachedFloor]);
+  await updateMembership({ config, identity, start, replica, log, keys, signal, onMember });
 }
 
 async function raiseLevel({ replica, push }: OpenNode, signal: AbortSignal): Promise<RaiseOutcome> {

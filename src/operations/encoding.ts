@@ -554,7 +554,6 @@ export const replySchema: Schema<Reply> = union({
       ),
     },
   ],
-  // A node of 0.11.0 encodes this reply differently in its responses (messages.ts).
   "store-full": [
     31,
     { resource: oneOf({ memory: 0, disk: 1, "named-key": 2, "rate-limits": 3 }), quotaBytes: uint },

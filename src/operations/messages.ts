@@ -21,21 +21,9 @@
  *
  * If the store has an ID, each batch of responses ends with the store tag: 0, the store ID, and
  * `unnamedUntil`. It has the form of a response to a request that no client sends.
- *
- * A node of release 0.11.0 sends a "store-full" reply as a "stale-read" outcome with a "lease-limit"
- * reply, a combination that occurs nowhere else. The client converts it back. `ageMs` carries the
- * quota in bytes. `of` and the term identify the quota:
- *
- * ```
- * quota        of        term
- * memory       "leases"  the actual term
- * disk         "keys"    the actual term
- * named key    "leases"  0
- * rate limits  "keys"    0
- * ```
  */
 
-import { noRevision, noStore, noTerm, type Revision, revision as toRevision } from "../base/ids.ts";
+import { noRevision, noStore, type Revision, revision as toRevision } from "../base/ids.ts";
 import { type OnUnknown, packBatch } from "../protocol/batch.ts";
 import { packer, packValue, unpacker } from "../protocol/messagepack.ts";
 import type { OutcomeOf, RequestBodyOf, RequestOf, ResponseOf } from "../protocol/requests.ts";
@@ -84,10 +72,9 @@ class StoreCodec extends RequestCodec<ReadOperation, Reply, Denial> {
     const decoded = super.decodeResponses(body, onUnknown);
     if (decoded === null) return null;
     const tag = tagIn(decoded[decoded.length - 1]);
-    const count = tag === null ? decoded.length : decoded.length - 1;
-    const responses: ClientResponse[] = [];
-    for (let at = 0; at < count; at++) responses.push(decodeStoreFull(decoded[at]!));
-    return { responses, tag: tag ?? noIdentity };
+    return tag === null
+      ? { responses: decoded, tag: noIdentity }
+      : { responses: decoded.slice(0, -1), tag };
   }
 }
 
@@ -104,17 +91,6 @@ export type TaggedResponses = {
 
 export const encodeStoreTag = ({ id, unnamedUntil }: StoreTag): Uint8Array | null =>
   id === noStore ? null : packValue([0, id, unnamedUntil]);
-
-function decodeStoreFull(response: ClientResponse): ClientResponse {
-  const { id, outcome } = response;
-  if (outcome.kind !== "stale-read" || outcome.reply.kind !== "lease-limit") return response;
-  const { index, term, ageMs } = outcome;
-  const [first, second] =
-    term === noTerm ? (["named-key", "rate-limits"] as const) : (["memory", "disk"] as const);
-  const resource = outcome.reply.of === "leases" ? first : second;
-  const reply = { kind: "store-full", resource, quotaBytes: ageMs ?? 0 } as const;
-  return { id, outcome: { kind: "replied", reply, index, term } };
-}
 
 export const storeCodec: StoreCodec = new StoreCodec({
   denial: denialSchema,

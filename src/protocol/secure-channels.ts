@@ -82,7 +82,6 @@ import {
 import { keyKinds, type RoleKey, type RoleKeys } from "./encryption.ts";
 import { addSegments, joinedDatagramBytes } from "./joined-datagrams.ts";
 import { SourceBudget } from "./source-budget.ts";
-import { stopNoticeSchema } from "./status-messages.ts";
 import {
   BurstAssembler,
   burstBytesOf,
@@ -143,17 +142,8 @@ export type Channels = Pick<
   "send" | "receive" | "streamTo" | "limitUse" | "nextDeadline" | "prepareClose"
 >;
 
-/**
- * A client of release 0.11.0 splits a large request into chunks while its channel is not open yet,
- * and would wait for up to 10 s for their acknowledgements. A stop notice makes it give them up, and
- * resend the request on the stream.
- */
-const clientChunkCode = 0x90;
-const chunkRefusal = stopNoticeSchema.encode({ leader: null, address: null }).slice();
-
 /** The codes of the encrypted datagrams that carry no message for the layers above. */
 const controlCodes: readonly number[] = [
-  clientChunkCode,
   codes.confirm,
   codes.confirmNamed,
   codes.accepted,
@@ -532,8 +522,6 @@ export class SecureChannels {
     if (isAck && channel.stream !== null) this.#streams.onAck(this.#now, channel.stream, body);
     if (kind !== null)
       return this.#deliver({ from: sourceOf(channel, from), sender: channel.remote, kind, body });
-    if (code === clientChunkCode)
-      this.#sendControl(channel, codeOfKind("stop-notice"), chunkRefusal);
     // An exchange message with earlier keys is a late copy from an exchange that has finished.
     if (keys !== channel.keys) return null;
     if (code === codes.exchangeRequest)

@@ -190,8 +190,6 @@ const rows = {
   initialMembers: listField("initial-members", integer),
   /** Whether the node's flags would create a cluster on an empty data folder. */
   bootstrapsAlone: flag("bootstraps-alone"),
-  /** Set by 0.11.0 and earlier if `cluster up` has chosen those flags, rather than the user. */
-  isSupervised: flag("supervised"),
   /** The release that the node is running. Null for a simulated node. */
   release: nullable("release", text),
   /** The highest feature level that the node's release supports. */

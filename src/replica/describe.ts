@@ -23,10 +23,9 @@ export type StartFlags = {
 
 export const describeStartFlags = (
   flags: StartFlags | undefined,
-): StatusValues<"initialMembers" | "bootstrapsAlone" | "isSupervised"> => ({
+): StatusValues<"initialMembers" | "bootstrapsAlone"> => ({
   initialMembers: flags?.initialMembers,
   bootstrapsAlone: flags?.bootstrapsAlone,
-  isSupervised: undefined,
 });
 
 type Software = Pick<ReplicaTransportSettings, "release" | "supportedLevel">;

@@ -242,11 +242,6 @@ export class Replica<Machine extends StateMachine = StateMachine> {
     adminHandler.handle(now, { kind: "upgrade", level: this.highestLevel });
   }
 
-  /** See `LevelKeeper.shouldTakeOver`. */
-  get shouldTakeOver(): boolean {
-    return this.#components.levels.shouldTakeOver;
-  }
-
   #prepareStop(): void {
     const { now, plannedStop, lifeCycle, clientService, timerProposer } = this.#components;
     const { persister } = this.#components;

@@ -322,20 +322,18 @@ export class Member {
     if (message.type === callTypes.loss) return this.#reportMissed([namespace]);
     if (message.type === callTypes.goodbye) {
       // The notice takes the way of the replies, so that it cannot overtake the server's last ones.
-      if (from !== undefined && this.requests.size > 0)
+      if (this.requests.size > 0)
         this.#sendReply(this.outbox.id, { type: callTypes.goodbye, from });
       return;
     }
-    // Servers of earlier releases also send heartbeats and replies here, and expect no reply.
+    // A later release may add types of messages.
     if (!Object.values(callTypes).includes(message.type)) return;
     const { requestId } = message.data;
     const reply =
       requestId === undefined
         ? null
-        : (content: Reply): void => {
-            if (from !== undefined)
-              this.#sendReply(from, { ...content, requestId, from: this.outbox.id });
-          };
+        : (content: Reply): void =>
+            this.#sendReply(from, { ...content, requestId, from: this.outbox.id });
     const receiver = this.#namespaces.get(namespace);
     try {
       if (receiver === undefined) reply?.(emptyResult);

@@ -2,8 +2,7 @@
  * Defines the messages between servers, and their channels.
  *
  * A namespace's calls go to the channel `KEY#NAMESPACE#`, which keeps them in order. Replies go to
- * the requester's own channel, `KEY#ID#`, so a large reply does not hold up any events. Calls with a
- * numeric type have the form that Socket.IO's cluster adapter defines.
+ * the requester's own channel, `KEY#ID#`, so a large reply does not hold up any events.
  */
 import type { Room } from "socket.io-adapter";
 import type { Settings } from "./options.ts";
@@ -44,8 +43,8 @@ export type Call =
 /** @internal */
 export type Notice = { readonly type: Types["loss"] } | { readonly type: Types["goodbye"] };
 
-/** @internal A message on a namespace's channel. Servers of earlier releases omit `from`. */
-export type NamespaceMessage = (Call | Notice) & { readonly nsp?: string; readonly from?: string };
+/** @internal A message on a namespace's channel. */
+export type NamespaceMessage = (Call | Notice) & { readonly from: string };
 
 /**
  * @internal A server's reply to a request. Each server sends one "result" or "failure". If it has
@@ -61,9 +60,6 @@ export type ReplyMessage = { readonly from: string } & (
   | (Reply & { readonly requestId: number })
   | { readonly type: Types["goodbye"] }
 );
-
-/** @internal The cluster adapter of earlier releases expects no replies from this sender. */
-export const emitterUid = "emitter";
 
 /** @internal `name` is a namespace, which starts with a slash, or the id of a server. */
 export const channelOf = ({ key }: Settings, name: string): string => `${key}#${name}#`;

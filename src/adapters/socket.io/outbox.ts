@@ -10,14 +10,7 @@ import { type Host, sleep } from "../../library/host/host.ts";
 import { Retries } from "../../library/host/retries.ts";
 import type { TxnListStep, TxnStep } from "../../library/transaction.ts";
 import { channelKeyOf } from "../../operations/channel-keys.ts";
-import {
-  type Call,
-  callTypes,
-  channelOf,
-  emitterUid,
-  type Notice,
-  type ReplyMessage,
-} from "./messages.ts";
+import { type Call, callTypes, channelOf, type Notice, type ReplyMessage } from "./messages.ts";
 import type { Settings } from "./options.ts";
 import { split } from "./parts.ts";
 
@@ -62,7 +55,7 @@ export class Outbox {
 
   /** Throws if the parser cannot encode the message. */
   encode(namespace: string, message: Call | Notice): Encoded {
-    const parts = this.#partsOf({ ...message, uid: emitterUid, from: this.id, nsp: namespace });
+    const parts = this.#partsOf({ ...message, from: this.id });
     return { namespace, parts, hasEffect: message.type !== callTypes.fetch };
   }
 

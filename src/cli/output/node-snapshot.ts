@@ -37,7 +37,7 @@ const mainFields: readonly string[] =
 const detailFields: readonly string[] = (
   "addresses client-urls secrets release supported-level level identity durable journal waiting " +
   "watches space caches clocks backup offers-backup limits counters member-info former hash leases sessions " +
-  "initial-members bootstraps-alone supervised unheard cluster-id advertises origin " +
+  "initial-members bootstraps-alone unheard cluster-id advertises origin " +
   "restored-by-operator member-history window-counters"
 ).split(" ");
 

@@ -130,6 +130,5 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     isDiskFull: fields.disk === "full",
     isLoading: fields.loadingSnapshot !== undefined,
     isCatchingUp: fields.isCatchingUp || fields.receivingSnapshot !== undefined,
-    bootstrapsAlone: fields.bootstrapsAlone && !fields.isSupervised,
   };
 }

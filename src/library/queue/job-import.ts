@@ -9,7 +9,7 @@ import { formatPointer, formatWaiting } from "../../operations/queues/queue-keys
 import { encodeKey, encodeValue, type Value } from "../entry.ts";
 import { racesLostError, racesMax } from "../errors.ts";
 import type { StoreSpace } from "../status.ts";
-import { type AnyTxnStep, atFloorLevel, type TxnCondition } from "../transaction.ts";
+import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
 import { readCron } from "./cron-expression.ts";
 import { failedSteps } from "./failed-jobs.ts";
 import { describeThrown } from "./job-errors.ts";
@@ -192,10 +192,7 @@ export class JobImport {
   async start(source: string): Promise<ImportPosition> {
     const { host } = this.#producer;
     const key = this.sourceKey(source);
-    await host.root.txn(
-      { if: [{ key, exists: false }], do: [{ put: key, value: "" }] },
-      atFloorLevel,
-    );
+    await host.root.txn({ if: [{ key, exists: false }], do: [{ put: key, value: "" }] });
     return await this.refresh({ key });
   }
 

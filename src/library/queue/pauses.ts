@@ -11,7 +11,6 @@ import { type CallOptions, callOptions, limitsIn } from "../calls.ts";
 import type { Entry } from "../entry.ts";
 import { racesLostError } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";
-import { atFloorLevel } from "../transaction.ts";
 import { signalStep } from "./job-changes.ts";
 import { checkSelectedGroup, type GroupSelector } from "./job-selector.ts";
 import { attemptLimit, type QueueCalls, type QueueKeys } from "./jobs.ts";
@@ -55,7 +54,7 @@ export async function pause(
   const call = "pause";
   checkOptions(options, ["group", "forMs", ...callOptions], call);
   const group = checkSelectedGroup(options, call);
-  const limits = { ...limitsIn(options), ...atFloorLevel };
+  const limits = limitsIn(options);
   if (options.forMs !== undefined) {
     const forMs = checkDelay(options.forMs, { call, name: "forMs" });
     const ttlMs = Math.max(forMs, storeLimits.leaseMsMin);

@@ -27,7 +27,7 @@ import { type CallOptions, callOptions, limitsIn, type ReadOptions } from "../ca
 import { encodeKey } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Range } from "../range.ts";
-import { type AnyTxnStep, atFloorLevel } from "../transaction.ts";
+import type { AnyTxnStep } from "../transaction.ts";
 import { signalStep } from "./job-changes.ts";
 import type { QueueCalls, QueueKeys } from "./jobs.ts";
 import { type QueueTime, queuedRanges } from "./queue-time.ts";
@@ -113,7 +113,7 @@ export async function setLimits(
   if (!checkFlag(merge, { call, name: "merge" })) {
     const notRemoved = Object.keys(limits).filter((name) => Reflect.get(limits, name) !== null);
     checkMissingValues(limits, notRemoved, call, "the limits", "replaced limits");
-    await calls.root.txn({ do: writeSteps(keys, value) }, { ...rest, ...atFloorLevel });
+    await calls.root.txn({ do: writeSteps(keys, value) }, rest);
     return;
   }
   const given = Object.entries(limits).filter(([, limit]) => limit !== undefined);
@@ -147,7 +147,7 @@ export async function mergeLimits(
     // Values are compared, so that instances that start with the same call do not keep conflicting.
     const isUnchanged = entry === null ? { key, exists: false } : { key, value: entry.bytes };
     const change = { if: [isUnchanged], do: writeSteps(keys, merged) };
-    if ((await root.txn(change, { ...options, ...atFloorLevel })).succeeded) return merged;
+    if ((await root.txn(change, options)).succeeded) return merged;
   }
   throw argumentError("other clients keep changing the limits; try again", "setLimits", "conflict");
 }

@@ -29,12 +29,7 @@ import type { Host } from "../host/host.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import { notReserved, type Reservable, reserve } from "../recipes/reservations.ts";
 import type { JobTrace } from "../tracing.ts";
-import {
-  type AnyTxnResult,
-  type AnyTxnStep,
-  atFloorLevel,
-  type TxnCondition,
-} from "../transaction.ts";
+import type { AnyTxnResult, AnyTxnStep, TxnCondition } from "../transaction.ts";
 import { bullmqJobOptions } from "./bullmq-options.ts";
 import { signalStep } from "./job-changes.ts";
 import { findJob } from "./job-lookup.ts";
@@ -371,11 +366,11 @@ async function writeSchedule(
     ],
   };
   try {
-    const { succeeded } = await root.txn(change, { ...limits, ...atFloorLevel });
+    const { succeeded } = await root.txn(change, limits);
     return succeeded ? { changed: true, nextAt } : null;
   } catch (error) {
-    // A schedule of 0.11.0 grows when it gets the default `overlap`. That can wait for a later
-    // call, and must not keep an application from starting in a full store.
+    // A schedule that 0.11.0 stored grows when it gets the default `overlap`. That can wait for a
+    // later call, and must not keep an application from starting in a full store.
     if (isSameButOverlap && hasDefaultOverlap && hasCode(error, "store-full")) return unchanged;
     throw error;
   }

@@ -2,9 +2,8 @@
 import { expect, onTestFinished, test } from "bun:test";
 import { once } from "node:events";
 import { createServer } from "node:http";
-import { pack, unpack } from "msgpackr";
+import { pack } from "msgpackr";
 import { Server } from "socket.io";
-import { ClusterAdapterWithHeartbeat } from "socket.io-adapter";
 import { io as connectTo } from "socket.io-client";
 import { createAdapter, Emitter } from "../../../src/adapters/socket.io.ts";
 import { poll } from "../../support/harness/poll.ts";
@@ -290,26 +289,6 @@ test("an emitter selects sockets like a server, and does not count as one", asyn
   await until(() =>
     expect([a.events, b.events, b.client.connected]).toEqual([[7, "out"], ["in"], false]),
   );
-});
-
-test("events pass to and from a server with Socket.IO's own cluster adapter, as in 0.11.0", async () => {
-  const channel = "socket.io#/#";
-  class EarlierAdapter extends ClusterAdapterWithHeartbeat {
-    doPublish = async (message) => void (await t.other.publish(channel, pack(message)));
-    doPublishResponse = (_, response) => this.doPublish(response);
-  }
-  const [a, b] = [await start(t.boat), await start(t.other, {}, { adapter: EarlierAdapter })];
-  const { adapter } = b.io.sockets;
-  await t.other.subscribe(channel, ({ bytes }) => adapter.onMessage(unpack(bytes)));
-  b.client.on("ask", (ack) => ack(b.events.push("asked")));
-  a.client.on("ask", (ack) => ack());
-  a.io.emit("say", "new");
-  await a.io.timeout(30_000).emitWithAck("ask");
-  await until(() => expect(b.events).toEqual(["new", "asked"]));
-  b.io.emit("say", "old");
-  await until(() => expect(a.events).toEqual(["new", "old"]));
-  // Neither server waits for the other.
-  expect([(await a.io.fetchSockets()).length, (await b.io.fetchSockets()).length]).toEqual([1, 1]);
 });
 
 test("the Redis adapter's arguments and invalid options are rejected", () => {

@@ -28,9 +28,3 @@ test("a request can use a multiple of the timeout, is tagged during a restore, a
   const wording = { send: (_, timeoutMs) => timeoutMs };
   expect(await create({ wording, timeoutMs: 7 }).destination.send(always, 3)).toBe(21);
 });
-
-test("no request is sent to a cluster below level 8", async () => {
-  const { destination, send } = create();
-  await destination.send(always);
-  expect(send.mock.calls[0][0].levelMin).toBe(8);
-});

@@ -118,7 +118,6 @@ test("the leader refuses a node that has not looked at the members, and logs tha
 test.each([
   ["is the given node", { 2: "(bootstraps-alone)" }, "node 2"],
   ["is only listed by the given node", { 1: "(bootstraps-alone)" }, "node 1"],
-  ["is under `cluster up`", { 1: "(bootstraps-alone) (supervised)" }, true],
   ["was removed", { 1: "(bootstraps-alone) (removed)" }, true],
   ["belongs to another cluster", { 1: "(bootstraps-alone)", otherCluster: 1 }, true],
   ["is down, like all others", { isDown: true }, false],

@@ -11,7 +11,7 @@ const everyField =
   (changing (index 17)) (followers (1 (match 7) (next 9) (mode probing) (in-flight 1)))
   (silent-followers 3) (addresses (1 "db:1") (2 "db:2")) (unheard 3 4) (secrets "a" "b")
   (cluster-id "0000000000c1") (advertises "db:2") (initial-members 1 2 3) (bootstraps-alone)
-  (supervised) (release "1.2.3") (supported-level 9) (level 8) (level-is-settled) (applied 39)
+  (release "1.2.3") (supported-level 9) (level 8) (level-is-settled) (applied 39)
   (missing 6) (store (revision 30) (keys 20) (sessions 2) (hash "029ee390") (leases 1))
   (identity (id "3a49d641e96c") (parent "2087bf453e35") (unnamed-until 1) (restore "mark"))
   (awaits-restore) (journal (position 900) (durable 800)) (snapshot (last 4 1) (bytes 99))

@@ -84,36 +84,14 @@ class OldCluster {
   }
 }
 
-describe("under a leader of the previous release at level 4", () => {
-  function withNewFollower(): OldCluster {
-    const cluster = new OldCluster(4);
-    cluster.install(previousReleaseLevel, all);
-    cluster.makeLeader(1);
-    cluster.install(latestLevel, [2]);
-    return cluster;
-  }
-
-  test("a new follower is ready, so that a rolling upgrade continues", () => {
-    const cluster = withNewFollower();
-    expect(cluster.levels()).toEqual([4, 4, 4]);
-    expect(readinessProblem(cluster.status(2), ["leader", "applied"])).toBeNull();
-  });
-
-  test("a new follower wants to lead even if a member is down, and then reaches the floor", () => {
-    const cluster = withNewFollower();
-    cluster.server(3).kill();
-    cluster.advance(3000);
-    expect([1, 2].map((id) => cluster.server(id).replica!.shouldTakeOver)).toEqual([false, true]);
-    cluster.makeLeader(2);
-    expect(cluster.levels([1, 2])).toEqual([floorLevel, floorLevel]);
-    expect(cluster.server(2).replica!.shouldTakeOver).toBe(false);
-  });
-
-  test("a new follower does not want to lead while the floor would stop a running member", () => {
-    const cluster = withNewFollower();
-    cluster.install(7, [3]);
-    expect(cluster.server(2).replica!.shouldTakeOver).toBe(false);
-  });
+test("a leader of the previous release reaches the floor, so a new follower need not lead", () => {
+  const cluster = new OldCluster(4);
+  cluster.server(3).kill();
+  cluster.install(previousReleaseLevel, [1, 2]);
+  cluster.makeLeader(1);
+  cluster.install(latestLevel, [2]);
+  expect([cluster.leader, ...cluster.levels([1, 2])]).toEqual([1, floorLevel, floorLevel]);
+  expect(readinessProblem(cluster.status(2), ["leader", "applied"])).toBeNull();
 });
 
 test.each([1, 4, 7])("a majority serves a cluster of level %d while a member is down", (level) => {

@@ -9,10 +9,8 @@ import {
   putOperation,
   type TxnOperation,
 } from "../../../src/operations/command.ts";
-import { denialSchema } from "../../../src/operations/denial.ts";
-import { encodeCommand, operationSchema, replySchema } from "../../../src/operations/encoding.ts";
+import { encodeCommand } from "../../../src/operations/encoding.ts";
 import { storeCodec } from "../../../src/operations/messages.ts";
-import { RequestCodec } from "../../../src/protocol/requests.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
 import { put, SessionStore } from "./session-store.ts";
@@ -115,28 +113,13 @@ test("a client cannot set the quota", () => {
   ).toBeNull();
 });
 
-test.each([
-  ["memory", "leases", 2],
-  ["disk", "keys", 2],
-  ["named-key", "leases", 0],
-  ["rate-limits", "keys", 0],
-] as const)(
-  "a store-full reply for the %s quota is sent plainly, and is also read in the form of 0.11.0",
-  (resource, of, sentTerm) => {
+test.each(["memory", "disk", "named-key", "rate-limits"] as const)(
+  "a store-full reply for the %s quota reaches the client",
+  (resource) => {
     const reply = { kind: "store-full", resource, quotaBytes: 2 ** 40 } as const;
     const outcome = { kind: "replied", reply, index: logIndex(7), term: term(2) } as const;
     const [body] = storeCodec.packResponses([{ id: 1, outcome }], 1200);
-    expect(storeCodec.decodeResponses(body!)).toMatchObject([{ id: 1, outcome: { reply } }]);
-    const plainCodec = new RequestCodec({
-      query: operationSchema,
-      reply: replySchema,
-      denial: denialSchema,
-    });
-    expect(plainCodec.decodeResponses(body!)).toEqual([{ id: 1, outcome }]);
-    const limit = { kind: "lease-limit", of };
-    const old = { ...outcome, kind: "stale-read", reply: limit, term: sentTerm, ageMs: 2 ** 40 };
-    const [oldBody] = plainCodec.packResponses([{ id: 1, outcome: old }], 1200);
-    expect(storeCodec.decodeResponses(oldBody)).toMatchObject([{ id: 1, outcome: { reply } }]);
+    expect(storeCodec.decodeResponses(body!)).toEqual([{ id: 1, outcome }]);
   },
 );
 

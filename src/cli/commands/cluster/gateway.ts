@@ -203,7 +203,7 @@ export const etcdCommand = command({
 
 const readFaults = (data: string): Promise<readonly Faults[]> =>
   requestControl(data, { kind: "state" }, faultsTimeoutMs).then(
-    ({ faults = [] }) => faults,
+    ({ faults }) => faults,
     () => [],
   );
 

@@ -15,7 +15,6 @@ import { Alarm } from "../../host/alarm.ts";
 import { type CutJob, lastStepMs, type StopLimits } from "../../host/disposal.ts";
 import { callAfter, callOnAbort, type Host, sleep } from "../../host/host.ts";
 import { Retries } from "../../host/retries.ts";
-import { atFloorLevel } from "../../transaction.ts";
 import type { QueueKeys, Signal } from "../jobs.ts";
 import { Completions } from "./completions.ts";
 import { DueJobs } from "./due-jobs.ts";
@@ -165,12 +164,12 @@ export class Worker {
     checkValue(handler, typeof handler === "function", "`handler` must be a function", "work");
     const { settings, limits } = checkWorkOptions(options);
     // Probe the cluster with a request that writes nothing. It fails if the cluster is unreachable,
-    // its feature level is too low, or this client has read-only access.
+    // or if this client has read-only access.
     const timeoutMs = limits.timeoutMs ?? host.startTimeoutMs();
     const probe = () =>
       host.root.txn(
         { do: [], else: [{ take: keys.waiting, clock: keys.clock, into: keys.running, limit: 0 }] },
-        { ...limits, ...(timeoutMs === undefined ? {} : { timeoutMs }), ...atFloorLevel },
+        { ...limits, ...(timeoutMs === undefined ? {} : { timeoutMs }) },
       );
     // Retry the probe if the store was replaced. After a restore, an idle client's first write
     // always fails, because the client's session no longer exists.

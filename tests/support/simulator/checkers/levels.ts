@@ -6,7 +6,6 @@ import type { FeatureLevel, NodeId } from "../../../../src/base/ids.ts";
 import {
   firstLevel,
   floorLevel,
-  latestLevel,
   previousReleaseLevel,
 } from "../../../../src/machine/feature-level.ts";
 import { storeCodec } from "../../../../src/operations/messages.ts";
@@ -50,9 +49,9 @@ export class LevelChecker {
       );
   }
 
-  /** Checks that a leader of this release serves no call below the floor, even through a follower. */
+  /** Checks that a leader with a floor serves no call below it, even through a follower. */
   onSend({ id, supportedLevel, replica }: SimServer, datagrams: readonly DatagramToSend[]): void {
-    if (supportedLevel < latestLevel || replica?.state.role.kind !== "leader") return;
+    if (supportedLevel < previousReleaseLevel || replica?.state.role.kind !== "leader") return;
     const { level } = replica.applier;
     if (level < floorLevel && datagrams.some(servesCall))
       throw new Violation("I28", `n${id} serves a client as the leader at level ${level}`);

@@ -13,7 +13,7 @@ import { formatAddress } from "../../../../src/base/address.ts";
 import { must } from "../../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../../src/base/bytes.ts";
 import type { Random } from "../../../../src/base/random.ts";
-import { floorLevel, latestLevel } from "../../../../src/machine/feature-level.ts";
+import { floorLevel, previousReleaseLevel } from "../../../../src/machine/feature-level.ts";
 import {
   type KeyExpiry,
   noLease,
@@ -75,13 +75,13 @@ export class TimerChecker {
   run(): void {
     const first = this.#leader();
     const { voters } = this.#stateOf(first).membership.current;
-    // Below the floor, a server of this release hands the leadership back to a quorum that is too old.
+    // Below the floor, a recent release hands the leadership back to a quorum that is too old.
     const isBelowFloor = must(first.replica, "the leader runs").applier.level < floorLevel;
     const others = this.#healed.servers.filter(
       (one) =>
         one !== first &&
         voters.includes(one.id) &&
-        !(isBelowFloor && one.supportedLevel === latestLevel),
+        !(isBelowFloor && one.supportedLevel >= previousReleaseLevel),
     );
     // Make space in case the store has a small quota.
     this.#send({ kind: "delete-range", prefix: "", from: "", to: "" });

@@ -3,7 +3,6 @@
  * is tested in tests/unit/store/take-jobs.test.ts.
  */
 import { expect, test } from "bun:test";
-import { featureLevel } from "../../../../src/base/ids.ts";
 import { PermanentError, type Queue } from "../../../../src/index.ts";
 import { sampled } from "../../../support/harness/sweep.ts";
 import { errorOf, gate, requestsOf, times, useBench } from "../recipe-support.ts";
@@ -173,22 +172,6 @@ test("a named key can use limits, groups and `overlap` in its namespace", async 
     "a",
     [],
   ]);
-});
-
-test("at feature level 3, limits, groups and `overlap` are rejected and nothing is written", async () => {
-  await t.restart({ prepare: (server) => server.changeRelease(featureLevel(3)) });
-  const queue = t.boat.queue("q");
-  const errors = await Promise.all(
-    [
-      queue.setLimits({ running: 1 }),
-      queue.add(0, { group: "a" }),
-      t.boat.transact((tx) => tx.add(queue, 0, { group: "a" })),
-      queue.repeat("s", 0, { everyMs: 1000, overlap: "skip" }),
-      queue.repeat("s", 0, { everyMs: 1000, group: "a" }),
-    ].map(errorOf),
-  );
-  expect(errors.map(({ code }) => code)).toEqual(errors.map(() => "level-too-low"));
-  expect([await queue.limits(), await t.boat.queues()]).toEqual([{}, []]);
 });
 
 /**

@@ -20,19 +20,6 @@ test("`setLimits` stores only finite limits, and wakes the workers each time", a
   }
 });
 
-test.each([
-  ["setLimits", () => queue().setLimits({ running: 1 })],
-  ["setLimits without merge", () => queue().setLimits({ running: 1 }, { merge: false })],
-  ["pause", () => queue().pause()],
-  ["a timed pause", () => queue().pause({ group: "g", forMs: 1000 })],
-  ["repeat", () => queue().repeat("s", 0, { everyMs: 1000 })],
-  ["an import", () => queue().startImport().start("source")],
-])("below the floor level, %s fails instead of being stored without effect", async (_, call) => {
-  const store = s.useStore({ level: 7 });
-  await expect(call()).rejects.toMatchObject({ code: "level-too-low" });
-  expect(await store.names("")).toEqual([]);
-});
-
 test("`failed` returns the jobs after a given ID, up to the limit", async () => {
   s.store(...everything, ...failed("0", 1));
   for (const [after, ids] of [

@@ -183,8 +183,8 @@ function createScript() {
       return readable(request.given);
     },
     /** Makes a real store answer all further requests, and returns that store. */
-    useStore({ level = floorLevel } = {}) {
-      const store = createMemoryStore({ level, now: () => now, epoch });
+    useStore() {
+      const store = createMemoryStore({ level: floorLevel, now: () => now, epoch });
       Object.assign(replies, store.calls);
       // Lists outside the queue are rejected, because a named key may only have rights to its
       // queue's keys.

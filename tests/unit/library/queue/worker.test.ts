@@ -101,14 +101,6 @@ test.each([
   },
 );
 
-test("a worker fails to start below the floor level", async () => {
-  s.useStore({ level: 7 });
-  await expect(Worker.start(s.host, keys, () => 1, {})).rejects.toMatchObject({
-    code: "level-too-low",
-  });
-  expectEnded();
-});
-
 test("a worker's startup check does not claim a job", async () => {
   const store = s.useStore();
   await new Queue(s.host, "q", undefined).add(1);
