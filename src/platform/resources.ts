@@ -92,13 +92,12 @@ export type FolderSpace = {
  * Returns the free bytes from a `statfs` result, or Infinity if the file system does not report its
  * size.
  *
- * Linux counts blocks in units of `frsize`, which on FUSE can be smaller than `bsize`. Older
- * runtimes do not report `frsize`, so `bsize` is the fallback.
+ * Linux counts blocks in units of `frsize`, which on FUSE can be smaller than `bsize`.
  */
 export const freeBytesOf = (
-  space: Pick<StatsFs, "bavail" | "bsize" | "blocks"> & { readonly frsize?: number },
+  space: Pick<StatsFs, "bavail" | "frsize" | "blocks">,
 ): number =>
-  space.blocks === 0 ? Number.POSITIVE_INFINITY : space.bavail * (space.frsize || space.bsize);
+  space.blocks === 0 ? Number.POSITIVE_INFINITY : space.bavail * space.frsize;
 
 /**
  * Returns the free space in a folder, or Infinity if it is unknown. Unlike `measureFolder`, this

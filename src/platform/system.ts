@@ -79,7 +79,7 @@ export function processName(): string {
 }
 
 /** V8's heap limit includes a young generation of up to this size, in which no object stays. */
-const youngGenerationBytesMax = 192 << 20;
+const youngGenerationBytesMax = 96 << 20;
 
 /**
  * Returns the size of the heap that long-lived objects may fill, or undefined if the runtime reports

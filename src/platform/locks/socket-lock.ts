@@ -293,10 +293,7 @@ async function isListening(path: string): Promise<boolean> {
   }
 }
 
-/**
- * Maximum length of a Unix socket path. The limit is 103 bytes on macOS and 107 on Linux, and
- * Node.js silently truncates longer paths.
- */
+/** Maximum length of a Unix socket path. The limit is 103 bytes on macOS and 107 on Linux. */
 const pathBytesMax = 103;
 
 /** Calls `use` with a path to `name` in `folder` that is short enough for a Unix socket address. */

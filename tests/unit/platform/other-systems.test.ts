@@ -268,7 +268,6 @@ test("checkouts use LF line endings, and `npm start` does not need a POSIX shell
       expect(command).toMatch(/^(bun|node|tsc|biome|"[\w/-]+") /);
 });
 
-test("free space is computed from the fragment size if the runtime reports it", () => {
-  const space = { blocks: 9, bavail: 2, bsize: 1 << 20 };
-  expect([freeBytesOf(space), freeBytesOf({ ...space, frsize: 4096 })]).toEqual([2 << 20, 8192]);
+test("free space is computed from the fragment size", () => {
+  expect(freeBytesOf({ blocks: 9, bavail: 2, bsize: 1 << 20, frsize: 4096 })).toBe(8192);
 });
