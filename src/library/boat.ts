@@ -36,7 +36,7 @@ import {
   type SubscribeOptions,
   Subscription,
 } from "./channels/subscription.ts";
-import { sweepQueueIf, transactEach } from "./conditional-requests.ts";
+import { type JobTransaction, sweepQueueIf, transactEach } from "./conditional-requests.ts";
 import { leader, type ObserveOptions, observe } from "./election.ts";
 import { type EmbeddedNode, targetOfEmbedded } from "./embedded-node.ts";
 import {
@@ -386,7 +386,7 @@ export class Boat {
   }
 
   /** @internal */
-  txnEach(transactions: readonly Transaction<AnyTxnStep>[]): Promise<number> {
+  txnEach(transactions: readonly JobTransaction[]): Promise<number> {
     return transactEach(this.#requests, transactions);
   }
 

@@ -1,8 +1,10 @@
 /** Sends the transactions for confirmed changes to a queue, which the public `txn` cannot express. */
 import { sweepOperation } from "../connection/queue-removal.ts";
+import type { TxnOperation } from "../operations/command.ts";
 import type { SweepStep, SweptReply } from "../operations/queues/queue-operations.ts";
 import { withStack } from "./call-stack.ts";
 import type { Requests } from "./calls.ts";
+import { encodeKey } from "./entry.ts";
 import { replyError } from "./errors.ts";
 import {
   type AnyTxnStep,
@@ -25,15 +27,26 @@ export async function sweepQueueIf(
   return result?.kind === "swept" ? result : null;
 }
 
+/** @internal `whileDelayed` is the key of a job, and adds the condition that the job is not due yet. */
+export type JobTransaction = Transaction<AnyTxnStep> & { readonly whileDelayed?: string };
+
+function encodeJobTransaction({ whileDelayed, ...transaction }: JobTransaction): TxnOperation {
+  const operation = encodeTransaction(transaction);
+  if (whileDelayed === undefined) return operation;
+  const keys = encodeKey(whileDelayed);
+  const isDelayed = { kind: "number", field: "delay", keys, relation: ">", operand: 0 } as const;
+  return { ...operation, compare: { kind: "and", operands: [operation.compare, isDelayed] } };
+}
+
 /** @internal Runs independent transactions in one commit, and returns how many succeeded. */
 export async function transactEach(
   calls: Requests,
-  transactions: readonly Transaction<AnyTxnStep>[],
+  transactions: readonly JobTransaction[],
 ): Promise<number> {
   if (transactions.length === 0) return 0;
   const operation = {
     ...encodeTransaction({ do: [] }),
-    success: transactions.map(encodeTransaction),
+    success: transactions.map(encodeJobTransaction),
   };
   const { reply } = await withStack(calls.send(operation, {}));
   if (reply.kind !== "transacted") throw replyError(reply, operation);

@@ -5,7 +5,7 @@
 import type { RemovalRequests } from "../connection/queue-removal.ts";
 import type { QueueQuery, SweepStep, SweptReply } from "../operations/queues/queue-operations.ts";
 import type { CallOptions, ReadOptions, Requests } from "./calls.ts";
-import { sweepQueueIf, transactEach } from "./conditional-requests.ts";
+import { type JobTransaction, sweepQueueIf, transactEach } from "./conditional-requests.ts";
 import type { Entry, Listed, ListedKey } from "./entry.ts";
 import {
   type Query,
@@ -59,7 +59,7 @@ export type KeyCalls = {
   sweepQueue(step: SweepStep, options: CallOptions): Promise<SweptReply>;
   removalRequests(options: CallOptions): RemovalRequests;
   sweepQueueIf(conditions: readonly TxnCondition[], step: SweepStep): Promise<SweptReply | null>;
-  txnEach(transactions: readonly Transaction<AnyTxnStep>[]): Promise<number>;
+  txnEach(transactions: readonly JobTransaction[]): Promise<number>;
 };
 
 /** @internal */

@@ -353,6 +353,14 @@ export const comparedFields = ["revision", "created", "version", "lease"] as con
 export type ComparedField = (typeof comparedFields)[number];
 
 /**
+ * The numbers that the store computes for a comparison. "count" is the number of matching keys that
+ * exist. "delay" is the time in milliseconds until a delayed job is due. It is 0 for any other key
+ * and for a range, and requires feature level 11.
+ */
+export const derivedFields = ["count", "delay"] as const;
+export type DerivedField = (typeof derivedFields)[number];
+
+/**
  * The condition that selects which branch of a transaction runs. `keys` is a single key or a range.
  * For a range, the comparison must hold for every key in the range. An empty range is treated like
  * a key that does not exist.
@@ -362,8 +370,7 @@ export type Compare =
   | { readonly kind: "exists"; readonly keys: string | KeyRange }
   | ({
       readonly kind: "number";
-      /** The field to compare. "count" is the number of matching keys that exist. */
-      readonly field: ComparedField | "count";
+      readonly field: ComparedField | DerivedField;
       readonly keys: string | KeyRange;
       readonly relation: ComparisonOperator;
       readonly operand: number;

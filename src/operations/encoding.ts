@@ -47,6 +47,7 @@ import {
   type Compare,
   type ComparedField,
   type ComparisonOperator,
+  type DerivedField,
   type HistoryItem,
   isReversedList,
   type KeyRange,
@@ -125,12 +126,13 @@ const keySelection: Schema<string | KeyRange> = union({
 );
 
 const relation = oneOf<ComparisonOperator>({ "=": 0, "!=": 1, "<": 2, "<=": 3, ">": 4, ">=": 5 });
-const comparedField = oneOf<ComparedField | "count">({
+const comparedField = oneOf<ComparedField | DerivedField>({
   revision: 0,
   created: 1,
   version: 2,
   lease: 3,
   count: 4,
+  delay: 5,
 });
 const compares = array(
   recursive(() => compare),
@@ -212,6 +214,7 @@ const operationFields = {
       group: optional(key),
       olderThanMs: optional(uint),
       untilRevision: optional(uint),
+      untilMs: optional(uint),
     },
   ],
   "queue-query": [

@@ -36,7 +36,8 @@
  *    (counter-keys.ts), and both they and cache entries go before the data of jobs
  *    (caches/eviction.ts). The rate limits' share counts TTLs, and applies to named keys too.
  *    "cache-check", and `unwrittenSince` in a put's condition (caches/write-log.ts).
- * 11. `untilRevision` in "lease-revoke", and "revoke-key-by-id".
+ * 11. `untilRevision` in "lease-revoke", "revoke-key-by-id", `untilMs` in "sweep", and comparing a
+ *    job's delay.
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */
@@ -158,6 +159,8 @@ function levelOfParts(table: LevelTable, operation: Operation): number {
 function levelOfFields(operation: Operation): number {
   if (operation.kind === "lease-revoke" && operation.untilRevision !== undefined) return 11;
   if (operation.kind === "access" && operation.change.kind === "revoke-key-by-id") return 11;
+  if (operation.kind === "sweep" && operation.untilMs !== undefined) return 11;
+  if (operation.kind === "txn" && comparesDelay(operation.compare)) return 11;
   const condition = "condition" in operation ? operation.condition : null;
   if (condition?.kind === "revision" && condition.unwrittenSince !== undefined) return 10;
   if (operation.kind === "restore-end") return operation.parent === undefined ? 3 : 4;
@@ -185,6 +188,9 @@ function levelOfFields(operation: Operation): number {
     isReversedList(operation);
   return isExtended ? 2 : 1;
 }
+
+const comparesDelay = (compare: Compare): boolean =>
+  compare.kind === "number" ? compare.field === "delay" : operandsOf(compare).some(comparesDelay);
 
 const needsLevel2 = (compare: Compare): boolean =>
   compare.kind === "number"

@@ -12,8 +12,8 @@
  * ```
  *
  * A condition uses = != < <= > or >= to compare the `revision`, `created`, `version`, `lease`,
- * `count` or `value` of a key or of a `(range "prefix" (from "a") (to "m"))`. The other conditions
- * are `(exists "k")`, `(absent "k")`, `(not C)`, `(and C …)` and `(or C …)`.
+ * `count`, `delay` or `value` of a key or of a `(range "prefix" (from "a") (to "m"))`. The other
+ * conditions are `(exists "k")`, `(absent "k")`, `(not C)`, `(and C …)` and `(or C …)`.
  *
  * The parser also accepts the CLI's short names (`del`, `ls`) and the commands of the original
  * rusty-boat: `(Set "k" "v")`, `(Get . "k")`, `(Delete "k")` and `(Noop)`. It does not check size
@@ -39,6 +39,7 @@ import {
   type ComparisonOperator,
   comparedFields,
   comparisonOperators,
+  derivedFields,
   type HistoryItem,
   type KeyRange,
   type ListedLease,
@@ -354,6 +355,7 @@ const syntaxes: Readonly<
       group: ["group", keyField("the group")],
       "older-than": ["olderThanMs", integerField("age in milliseconds")],
       until: ["untilRevision", revision],
+      "until-time": ["untilMs", integerField("time in Unix milliseconds")],
       after: ["after", key],
     },
     defaults: { action: "count", after: "" },
@@ -663,7 +665,7 @@ function parseComparison(value: Sexp, relation: ComparisonOperator): Compare {
   const name = headSymbol(left);
   if (name === "value")
     return { kind: "value", keys, relation, value: parseBytes(right, `the value${where}`) };
-  const field = [...comparedFields, "count" as const].find((known) => known === name);
+  const field = [...comparedFields, ...derivedFields].find((known) => known === name);
   if (field !== undefined) {
     const operand = integerField(field).parse(right, where);
     return { kind: "number", field, keys, relation, operand, ...parseFields(rest, tagSyntax) };

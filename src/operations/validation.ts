@@ -288,13 +288,17 @@ function validateSelection(
     const spansQueues = topic === "usage" || topic === "suspects";
     return isOfQueue || spansQueues ? validateLimit(limit, limits) : "invalid-queue-step";
   }
-  const { action, state, olderThanMs, untilRevision } = selection;
+  const { action, state, olderThanMs, untilRevision, untilMs } = selection;
   const isValid =
     action === "remove"
-      ? (state ?? selection.group ?? olderThanMs ?? untilRevision) === undefined
+      ? (state ?? selection.group ?? olderThanMs ?? untilRevision ?? untilMs) === undefined
       : state !== undefined && selection.group !== "" && (action !== "retry" || state === "failed");
   if (!isOfQueue || !isValid) return "invalid-queue-step";
-  return validateNumber(olderThanMs ?? 0) ?? validateNumber(untilRevision ?? 0);
+  return (
+    validateNumber(olderThanMs ?? 0) ??
+    validateNumber(untilRevision ?? 0) ??
+    validateNumber(untilMs ?? 0)
+  );
 }
 
 const isEncodable = <Value>(schema: Schema<Value>, value: Value): boolean =>

@@ -77,6 +77,7 @@ import { Coalescer } from "./queues/coalesce.ts";
 import { type CompletionNote, expireCompletedJobs, noteOf } from "./queues/completed-ttls.ts";
 import { addCrashes, queueOfExpiredLeases } from "./queues/crash-count.ts";
 import { GroupCaps } from "./queues/group-cap.ts";
+import { delayOf, type EntryTime } from "./queues/job-delay.ts";
 import { planDrops } from "./queues/make-space.ts";
 import { dropData } from "./queues/payloads.ts";
 import type { QueueTable } from "./queues/queue-table.ts";
@@ -110,7 +111,7 @@ export function applyTransaction(
   if (store.quota !== null) view.roomBytes = quotaBytesOf(store.quota) - usedBytes(store);
   if (view.isUnbounded) view.deletionBudget = createDeletionBudget(store);
   const leases = new TransactionLeases(store.leases, entry);
-  const selected = selectBranch(view, transaction);
+  const selected = selectBranch(view, transaction, entry);
   if (view.isUnbounded) view.rangeKeysMax = Number.POSITIVE_INFINITY;
   const reply = runBranch(leases, view, selected);
   const isBounded = !view.isUnbounded && !view.hasIndexWork;
@@ -377,10 +378,11 @@ const afterPrefix = (prefix: string): string => `${prefix}\u0100`;
 function selectBranch(
   view: TransactionView,
   { compare, success, failure }: Transaction,
+  entry: EntryTime,
 ): SelectedBranch {
-  const branch = isCompareTrue(view, compare) ? "then" : "else";
+  const branch = isCompareTrue(view, compare, entry) ? "then" : "else";
   const operations = (branch === "then" ? success : failure).map((operation) =>
-    operation.kind === "txn" ? selectBranch(view, operation) : operation,
+    operation.kind === "txn" ? selectBranch(view, operation, entry) : operation,
   );
   return { kind: "selected", branch, operations };
 }
@@ -629,7 +631,7 @@ function holdsSlot(view: TransactionView, keys: KeyRange): boolean | null {
   return group !== undefined && group.running + group.later > 0;
 }
 
-function isCompareTrue(view: TransactionView, compare: Compare): boolean {
+function isCompareTrue(view: TransactionView, compare: Compare, entry: EntryTime): boolean {
   switch (compare.kind) {
     case "exists":
       if (typeof compare.keys === "string") return view.has(compare.keys);
@@ -643,6 +645,10 @@ function isCompareTrue(view: TransactionView, compare: Compare): boolean {
         return satisfies(view.committed.revisionOf(compare.keys) - operand, relation);
       if (field === "count")
         return satisfies([...valuesIn(view, compare.keys)].length - operand, relation);
+      if (field === "delay") {
+        const delayMs = typeof compare.keys === "string" ? delayOf(view, compare.keys, entry) : 0;
+        return satisfies(delayMs - operand, relation);
+      }
       const orderOf = (stored: KeyMetadata): number =>
         field === "lease" ? compareLeases(stored, compare) : stored[field] - operand;
       // The first mismatch already determines the result, but only an unbounded transaction may
@@ -667,11 +673,11 @@ function isCompareTrue(view: TransactionView, compare: Compare): boolean {
       return !isEmpty || relation === "!=";
     }
     case "not":
-      return !isCompareTrue(view, compare.operand);
+      return !isCompareTrue(view, compare.operand, entry);
     case "and":
-      return compare.operands.every((operand) => isCompareTrue(view, operand));
+      return compare.operands.every((operand) => isCompareTrue(view, operand, entry));
     case "or":
-      return compare.operands.some((operand) => isCompareTrue(view, operand));
+      return compare.operands.some((operand) => isCompareTrue(view, operand, entry));
     default:
       return unreachable(compare);
   }

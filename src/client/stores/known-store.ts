@@ -176,7 +176,7 @@ export function refersToStore(operation: Operation): boolean {
 
 const comparesNumbers = (compare: Compare): boolean =>
   compare.kind === "number"
-    ? compare.operand !== 0 && compare.field !== "count"
+    ? compare.operand !== 0 && compare.field !== "count" && compare.field !== "delay"
     : operandsOf(compare).some(comparesNumbers);
 
 export const unrelatedStoreAdvice =

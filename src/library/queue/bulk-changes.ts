@@ -4,12 +4,13 @@
  * steps.
  */
 import { removeQueueInSteps } from "../../connection/queue-removal.ts";
-import type { SweptReply } from "../../operations/queues/queue-operations.ts";
+import type { SweepStep, SweptReply } from "../../operations/queues/queue-operations.ts";
 import { checkOptions, checkValue } from "../arguments.ts";
 import { type CallOptions, callOptions } from "../calls.ts";
 import { encodeKey } from "../entry.ts";
 import { BoatError } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";
+import { sweepUntil } from "./exact-times.ts";
 import { resolveFailedJob } from "./failed-jobs.ts";
 import {
   type BulkCall,
@@ -31,7 +32,7 @@ export type BulkOptions = CallOptions & {
 };
 
 /** @internal */
-export type BulkChange = Pick<Sweep, "untilRevision" | "elapsedMs"> & {
+export type BulkChange = Pick<Sweep, "untilRevision" | "untilMs"> & {
   readonly call: BulkCall;
   readonly selector: JobSelector;
 };
@@ -111,13 +112,13 @@ async function* retryPages(
   const failedUntil =
     selection.olderThanMs === undefined
       ? undefined
-      : (await now()) - selection.olderThanMs - (cutoff.elapsedMs?.() ?? 0);
+      : (cutoff.untilMs ?? (await now()) - selection.olderThanMs);
   yield* retryCoalescingJobs(root, keys, { untilRevision, failedUntil }, options);
   // Keep both cutoffs, so that the sweep does not pick up coalescing jobs that have failed or
   // become old enough in the meantime.
   const olderThanMs =
     failedUntil === undefined ? undefined : Math.max(0, (await now()) - failedUntil);
-  const rest = cutoff.elapsedMs === undefined ? { ...selection, olderThanMs } : selection;
+  const rest = { ...selection, olderThanMs };
   yield* sweepPages(root, keys, { ...cutoff, action, selection: rest, untilRevision }, options);
 }
 
@@ -125,7 +126,7 @@ async function* retryPages(
 async function* sweepPages(
   root: KeyCalls,
   keys: QueueKeys,
-  { action, selection, untilRevision, elapsedMs = () => 0 }: Sweep,
+  { action, selection, untilRevision, untilMs }: Sweep,
   options: CallOptions,
 ): AsyncGenerator<number, undefined> {
   const group = encodeGroup(selection.group);
@@ -143,10 +144,10 @@ async function* sweepPages(
   const passes = action === "delete" && states.length > 1 ? [...states, ...states] : states;
   for (const state of passes)
     for (let after: string | null = ""; after !== null;) {
-      const olderThanMs =
-        selection.olderThanMs === undefined ? undefined : selection.olderThanMs + elapsedMs();
-      const step = { ...fields, state, after, olderThanMs, untilRevision };
-      const reply: SweptReply = await root.sweepQueue(step, options);
+      const step: SweepStep = { ...fields, state, after, untilRevision };
+      const reply: SweptReply = await (untilMs === undefined
+        ? root.sweepQueue({ ...step, olderThanMs: selection.olderThanMs }, options)
+        : sweepUntil(root, step, untilMs));
       untilRevision ??= reply.revision;
       after = reply.continueAfter;
       yield reply.jobs;

@@ -8,7 +8,8 @@
  *   new data all write the key. A delayed job must also not have become due.
  * - A running job is covered while its run lasts. A lease renewal moves the job to another key, so
  *   the runs are remembered by name. There are only as many as the workers have slots.
- * - Failed and completed jobs do not change, so the store's sweep only needs a revision.
+ * - Failed and completed jobs do not change, so the store's sweep only needs a revision, and a
+ *   time if the selector has an age.
  */
 import {
   formatGroup,
@@ -22,6 +23,7 @@ import type { KeyCalls } from "../key-calls.ts";
 import type { Range } from "../range.ts";
 import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
 import { type BulkChange, changeJobs, countSelected, sumSteps } from "./bulk-changes.ts";
+import { transactOnJobs } from "./exact-times.ts";
 import { signalStep } from "./job-changes.ts";
 import { checkSelector, type Selection } from "./job-selector.ts";
 import { dueOfQueued, type JobState } from "./job-types.ts";
@@ -33,7 +35,6 @@ import { listSchedules, removeUnchangedSchedule } from "./schedules.ts";
 type Confirmation = {
   /** Asks about the described jobs, and throws if the user declines. */
   readonly ask: (jobs: string) => Promise<void>;
-  readonly nowMs: () => number;
   readonly onProgress: (jobs: number) => void;
 };
 
@@ -45,9 +46,9 @@ export async function changeConfirmedJobs(
   root: KeyCalls,
   keys: QueueKeys,
   change: BulkChange,
-  { ask, nowMs, onProgress }: Confirmation,
+  { ask, onProgress }: Confirmation,
 ): Promise<ConfirmedChange> {
-  const covered = await CoveredJobs.read(root, keys, change, nowMs);
+  const covered = await CoveredJobs.read(root, keys, change);
   const asked = covered.count;
   if (asked === 0) return { asked, changed: 0, spared: 0 };
   await ask(describeSelection(checkSelector(change.selector, change.call), asked));
@@ -68,14 +69,14 @@ const allJobs: readonly BulkChange[] = [
 export async function removeConfirmedQueue(
   root: KeyCalls,
   keys: QueueKeys,
-  { ask, nowMs, onProgress }: Confirmation,
+  { ask, onProgress }: Confirmation,
 ): Promise<ConfirmedChange & { readonly isRemoved: boolean }> {
   const revision = await presentRevision(root, keys.limits, {});
   const schedules = await listSchedules({ root }, keys, {});
   // The finished jobs are read first, so that a job that finishes meanwhile is not counted twice.
   const parts: CoveredJobs[] = [];
   for (const change of allJobs.toReversed())
-    parts.unshift(await CoveredJobs.read(root, keys, change, nowMs));
+    parts.unshift(await CoveredJobs.read(root, keys, change));
   const asked = parts.reduce((sum, { count }) => sum + count, 0);
   await ask(countOf(asked));
   await Promise.all(schedules.map((one) => removeUnchangedSchedule(root, keys, one)));
@@ -116,7 +117,6 @@ async function removeEmptyQueue(
 type Moment = {
   readonly revision: number;
   readonly time: QueueTime;
-  readonly elapsedMs: () => number;
 };
 
 /** How often a running job is looked up again if a lease renewal has just moved it. */
@@ -132,17 +132,10 @@ class CoveredJobs {
   /** The covered running jobs, named by `runOfKey`. */
   readonly #runs = new Set<string>();
 
-  static async read(
-    root: KeyCalls,
-    keys: QueueKeys,
-    change: BulkChange,
-    nowMs: () => number,
-  ): Promise<CoveredJobs> {
-    const startedAt = nowMs();
+  static async read(root: KeyCalls, keys: QueueKeys, change: BulkChange): Promise<CoveredJobs> {
     const revision = await presentRevision(root, keys.failed, {});
     const time = await readQueueTime(root, keys, {});
-    const elapsedMs = (): number => Math.ceil(nowMs() - startedAt);
-    const covered = new CoveredJobs(root, keys, change, { revision, time, elapsedMs });
+    const covered = new CoveredJobs(root, keys, change, { revision, time });
     await covered.#count();
     return covered;
   }
@@ -158,8 +151,7 @@ class CoveredJobs {
   async #count(): Promise<void> {
     const keys = this.#keys;
     if (this.#change.call !== "cancel") {
-      const untilRevision = this.#moment.revision;
-      this.count = await countSelected(this.#root, keys, { ...this.#change, untilRevision });
+      this.count = await countSelected(this.#root, keys, this.#coveredSweep);
       return;
     }
     const keysOnly = this.#selection.olderThanMs === undefined;
@@ -177,9 +169,18 @@ class CoveredJobs {
   change(onProgress: (jobs: number) => void): Promise<number> {
     if (this.#change.call === "cancel")
       return sumSteps("cancel", { onProgress }, () => this.#cancelPages());
-    const { revision: untilRevision, elapsedMs } = this.#moment;
-    const change = { ...this.#change, untilRevision, elapsedMs };
-    return changeJobs(this.#root, this.#keys, change, { onProgress });
+    return changeJobs(this.#root, this.#keys, this.#coveredSweep, { onProgress });
+  }
+
+  /** The latest time at which a covered job was added or finished, if the selector has an age. */
+  get #untilMs(): number | undefined {
+    const { olderThanMs } = this.#selection;
+    if (olderThanMs === undefined) return undefined;
+    return Math.max(0, this.#moment.time.unixMs - olderThanMs);
+  }
+
+  get #coveredSweep(): BulkChange {
+    return { ...this.#change, untilRevision: this.#moment.revision, untilMs: this.#untilMs };
   }
 
   #selects(state: JobState): boolean {
@@ -188,10 +189,10 @@ class CoveredJobs {
 
   /** `group` is the job's group as it appears in keys. The value is needed only to check the age. */
   #matches(entry: Entry, group: string | undefined): boolean {
-    const { group: selected, olderThanMs } = this.#selection;
+    const { group: selected } = this.#selection;
     if (selected !== undefined && group !== formatGroup(selected)) return false;
-    if (olderThanMs === undefined) return true;
-    return (parseJob(entry)?.addedAt ?? 0) <= this.#moment.time.unixMs - olderThanMs;
+    const untilMs = this.#untilMs;
+    return untilMs === undefined || (parseJob(entry)?.addedAt ?? 0) <= untilMs;
   }
 
   /** Returns the ranges that held the selected waiting and delayed jobs at the question. */
@@ -230,20 +231,16 @@ class CoveredJobs {
       yield await this.#cancelRunning();
   }
 
-  async #cancelQueued(entries: readonly Entry[]): Promise<number> {
+  #cancelQueued(entries: readonly Entry[]): Promise<number> {
     const keys = this.#keys;
-    const now = await readQueueTime(this.#root, keys, {});
-    const hasBecomeDue = ({ key }: Entry): boolean => {
-      const due = dueOfQueued(keys, key);
-      return msUntil(due, this.#moment.time) > 0 && msUntil(due, now) <= 0;
-    };
-    const changes = entries
-      .filter((entry) => !hasBecomeDue(entry))
-      .map((entry) => ({
-        if: [{ key: entry.key, revision: entry.revision }],
-        do: this.#cancelSteps(entry, { isRunning: false }),
-      }));
-    return await this.#root.txnEach(changes);
+    const wasDelayed = (key: string): boolean =>
+      msUntil(dueOfQueued(keys, key), this.#moment.time) > 0;
+    const changes = entries.map((entry) => ({
+      if: [{ key: entry.key, revision: entry.revision }],
+      do: this.#cancelSteps(entry, { isRunning: false }),
+      ...(wasDelayed(entry.key) && { whileDelayed: entry.key }),
+    }));
+    return transactOnJobs(this.#root, keys, changes);
   }
 
   /** Cancels the covered runs, and keeps only those in `#runs` that may have been renewed. */

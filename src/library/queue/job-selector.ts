@@ -47,8 +47,8 @@ export type Sweep = {
   readonly selection: Selection;
   /** Leaves out the jobs that were added or finished later. Default: the first step's revision. */
   readonly untilRevision?: number;
-  /** Is added to `olderThanMs` at each step, which leaves out the jobs that become old enough later. */
-  readonly elapsedMs?: () => number;
+  /** Replaces `olderThanMs` with a fixed time, which leaves out the jobs that become old enough later. */
+  readonly untilMs?: number | undefined;
 };
 
 /**

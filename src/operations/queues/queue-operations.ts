@@ -28,6 +28,11 @@ export type SweepStep = {
    */
   readonly olderThanMs?: number | undefined;
   /**
+   * Like `olderThanMs`, but a fixed time in Unix milliseconds, so that the selection does not grow
+   * while the step is on its way. Requires feature level 11.
+   */
+  readonly untilMs?: number | undefined;
+  /**
    * Restricts the sweep to jobs that were added at or before this revision. For failed and
    * completed jobs, the revision at which the job finished is used instead. Without this
    * restriction, a sweep might never end if a producer keeps adding jobs.

@@ -571,6 +571,24 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     expect(await queue.limits()).toEqual({ running: 3, rate });
   });
 
+  test("the limits form does not replace a limit that changes again after its question", async () => {
+    const queue = boat.queue("mail");
+    await queue.add({});
+    await show("#view=queues&queue=mail");
+    await button(page, "Change").click();
+    await page.getByLabel("Running", { exact: true }).fill("3");
+    await queue.setLimits({ running: 2 });
+    await button(page, "Set the limits").click();
+    await page.getByRole("dialog").waitFor();
+    await queue.setLimits({ running: 7 });
+    await answer("Overwrite that change");
+    await page.getByText("has changed that limit again since the question").waitFor();
+    expect(await queue.limits()).toEqual({ running: 7 });
+    expect(await page.getByLabel("Running", { exact: true }).inputValue()).toBe("3");
+    await button(page, "Close").click();
+    await button(page, "Cancel").click();
+  });
+
   test("a deleted key is found beside a longer name, and undo restores its latest value", async () => {
     const putAndDelete = async (value: string) => {
       await boat.put("users/1", value);

@@ -106,13 +106,15 @@ test("a named key can be created, used, reissued after a secret rotation, and re
   expect((await run("cluster", "rotate-secret")).stderr).toContain("error[not-confirmed]");
   expect(readFileSync(cluster.secretFile, "utf8")).toBe(secret);
   const warning = /warning: removing the old secret invalidates \d named keys?: billing/;
-  const onTerminal = async (answer: string) => {
+  const onTerminal = async (answer: string, meanwhile?: () => Promise<unknown>) => {
     let screen = "";
     const words = [executable, "cluster", "rotate-secret", "--data", cluster.folder];
-    const data = (terminal: Bun.Terminal, bytes: Uint8Array) => {
+    const data = async (terminal: Bun.Terminal, bytes: Uint8Array) => {
       const wasAsked = screen.includes("[y/N]");
       screen += new TextDecoder().decode(bytes);
-      if (!wasAsked && screen.includes("[y/N]")) terminal.write(answer);
+      if (wasAsked || !screen.includes("[y/N]")) return;
+      await meanwhile?.();
+      terminal.write(answer);
     };
     const child = Bun.spawn(words, { terminal: { data } });
     const exit = await child.exited;
@@ -121,6 +123,17 @@ test("a named key can be created, used, reissued after a secret rotation, and re
   };
   expect(await onTerminal("\r")).toEqual({ exit: 1, screen: expect.stringMatching(warning) });
   expect(await listed()).toEndWith("old-secret");
+  // A machine that does not have the new secret yet issues a key while the question is open.
+  const oldSecretFile = join(cluster.folder, "old-secret");
+  writeFileSync(oldSecretFile, secret, { mode: 0o600 });
+  const issue = () =>
+    keyFile("late", "create", "late", "--read", "late/", "--secret-file", oldSecretFile);
+  expect(await onTerminal("y\r", issue)).toEqual({
+    exit: 1,
+    screen: expect.stringMatching(/rotation-incomplete.*the question did not list: late/s),
+  });
+  expect(await listed()).toEndWith("old-secret");
+  await run("cluster", "key", "revoke", "late");
   expect((await run("cluster", "rotate-secret")).stderr).toContain("error[not-confirmed]");
   expect(await listed()).toEndWith("old-secret");
   expect((await run("cluster", "rotate-secret", "--yes")).stderr).toMatch(warning);

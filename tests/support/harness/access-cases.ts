@@ -120,6 +120,7 @@ const permitted = {
   sweep: [
     { prefix: "queue/a/q/:", action: "remove", after: "" },
     { prefix: "queue/a/q/:", action: "count", after: "", state: "failed" },
+    { prefix: "queue/a/q/:", action: "count", after: "", state: "failed", untilMs: 1 },
   ],
   "queue-query": ["usage", "groups", "waiting", "suspects"].map((topic) => {
     return { topic, prefix: "queue/a/q/:", group: "", after: "", limit: 10 };

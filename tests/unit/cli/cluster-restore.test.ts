@@ -204,6 +204,21 @@ test("a confirmed restore of keys that have not changed succeeds", async () => {
   expect([exit, stdout]).toEqual([0, expect.stringContaining("599 added, 1 changed, 1 deleted")]);
 });
 
+test("a confirmed restore works in a full store, and still skips a key that has changed", async () => {
+  const cluster = new FakeCluster();
+  for (const key of ["k1001", "k1002", "k1009x"]) cluster.write(key, "x".repeat(20_000));
+  const bytes = usedBytes(cluster.store);
+  setQuota(cluster.store, { memoryBytes: bytes, diskBytes: bytes, historyBytes: 1 << 20 });
+  using _terminal = spyOn(questions, "canAsk").mockReturnValue(true);
+  using _confirm = spyOn(questions, "confirm").mockImplementation(async () => {
+    cluster.write("k1001", "y".repeat(20_000));
+    return true;
+  });
+  const { exit, stderr } = await restore(cluster, "--prefix", "k100");
+  expect([exit, stderr]).toEqual([1, expect.stringMatching(/skipped 1 key \("?k1001/)]);
+  expect(keysWith(cluster, "saved")).toEqual(keys.slice(0, 10).filter((one) => one !== "k1001"));
+});
+
 test("a prefix restore that did not have to ask spares the keys that clients write meanwhile", async () => {
   const cluster = clusterWriting(["k1000x", "k1001"], "jump");
   cluster.write("k1002", "saved");

@@ -1,8 +1,10 @@
 /** Tests that a "yes" on the command line covers only the jobs and keys that the question covered. */
-import { expect, spyOn, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import * as questions from "../../../src/cli/confirm.ts";
 import { Client } from "../../../src/connection/client.ts";
+import { levelOfOperation } from "../../../src/operations/levels.ts";
 import { gate, useBench } from "../library/recipe-support.ts";
+import { fillStore, restartWithQuota } from "../patterns/support.ts";
 import { client } from "./client-support.ts";
 
 const t = useBench();
@@ -28,7 +30,8 @@ async function confirm(line: string, { asked, writing }: Interference = {}) {
     shown.push(question);
     await asked?.();
     cluster.submit = (request, done) => {
-      if (writing === undefined || !/"delete|"remove/.test(JSON.stringify(request.operation)))
+      const isWrite = /"delete|"remove/.test(JSON.stringify(request.operation));
+      if (writing === undefined || !isWrite || levelOfOperation(request.operation) > cluster.level)
         return submit(request, done);
       written ??= writing();
       void written.then(() => submit(request, done));
@@ -147,23 +150,64 @@ test.each([
   stop.abort();
 });
 
-test("`discard` leaves out the jobs that fail or become old enough later", async () => {
-  const queue = t.boat.queue("q");
-  const fail = (id: string) => queue.add(1, { id, failedWith: { message: "no" } });
-  await fail("old");
-  await t.cluster.advance(10_000);
-  await fail("young");
-  // The command measures the question's duration with the process's clock.
-  using clock = spyOn(performance, "now");
-  const { stdout } = await confirm("queue discard q --older-than 5s", {
-    async asked() {
-      await fail("new");
-      await t.cluster.advance(10_000);
-      clock.mockReturnValue(performance.now() + 10_000);
+describe.each([10, 11])("at feature level %d", (level) => {
+  const restart = () => t.restart({ prepare: (server) => server.changeRelease(level) });
+
+  test.each([{}, { priority: 3 }, { group: "g" }])(
+    "a job with %j that becomes due while the change is on its way is left alone",
+    async (options) => {
+      await restart();
+      const queue = t.boat.queue("q");
+      const delays = { due: 2000, soon: 30_000, later: hourMs };
+      for (const [id, delayMs] of Object.entries(delays))
+        await queue.add(1, { id, delayMs, ...options });
+      await confirm("queue cancel q --all", { writing: () => t.cluster.advance(3000) });
+      expect(await Promise.all(Object.keys(delays).map(stateOf))).toEqual([
+        "waiting",
+        level === 10 ? "delayed" : undefined,
+        undefined,
+      ]);
     },
-  });
-  expect(stdout).toMatch(/^ok {2}1 job discarded; left alone 2 jobs/);
-  expect(await stateOf("old")).toBeUndefined();
+  );
+
+  test.each(["failed", "completed"].flatMap((state) => moments.map((moment) => [state, moment])))(
+    "`discard` leaves out the %s jobs that finish or become old enough later (%s)",
+    async (state, moment) => {
+      await restart();
+      const queue = t.boat.queue("q");
+      if (state === "completed") await queue.work(() => undefined);
+      const fate = state === "failed" ? { failedWith: { message: "no" } } : { keepIdMs: hourMs };
+      const finish = async (id: string, thenMs: number) => {
+        await queue.add(1, { id, ...fate });
+        await t.cluster.advance(thenMs);
+      };
+      await finish("old", 70_000);
+      await finish("barely old", 2000);
+      await finish("young", 4000);
+      const { shown } = await confirm(`queue discard q --state ${state} --older-than 5s`, {
+        [moment]: () => finish("new", 3000),
+      });
+      expect(shown).toEqual([expect.stringContaining(`2 ${state} jobs`)]);
+      expect(await Promise.all(["old", "barely old", "young", "new"].map(stateOf))).toEqual([
+        undefined,
+        level === 10 ? state : undefined,
+        state,
+        state,
+      ]);
+    },
+  );
+});
+
+test("a confirmed `cancel` and `discard` work in a full store", async () => {
+  await restartWithQuota(t);
+  const queue = t.boat.queue("q");
+  for (const options of [{}, { delayMs: hourMs, group: "g" }, { failedWith: { message: "no" } }])
+    await queue.add(1, options);
+  await t.cluster.advance(4000);
+  await fillStore(t.boat);
+  expect((await confirm("queue discard q --older-than 1s")).stdout).toBe("ok  1 job discarded\n");
+  await fillStore(t.boat);
+  expect((await confirm("queue cancel q --all")).stdout).toBe("ok  2 jobs cancelled\n");
 });
 
 async function fillQueue() {

@@ -60,7 +60,7 @@ export function operationsWith(parts: {
     { weight: 1, arbitrary: fc.record(range) },
   );
   const relation = fc.constantFrom(...comparisonOperators);
-  const field = fc.constantFrom(...comparedFields);
+  const field = fc.constantFrom(...comparedFields, "delay" as const);
   const { compare } = fc.letrec<{ compare: Compare }>((tie) => ({
     compare: fc.oneof(
       { maxDepth: 4, withCrossShrink: true },

@@ -1,8 +1,8 @@
-/** Tests the revocations of feature level 11, which apply only to what the caller has seen. */
+/** Tests the changes of feature level 11, which apply only to what the caller has seen. */
 import { expect, test } from "bun:test";
 import { putOperation } from "../../../src/operations/command.ts";
 import { levelOfOperation } from "../../../src/operations/levels.ts";
-import { Queue } from "./queue-store.ts";
+import { keys, Queue } from "./queue-store.ts";
 
 test("a lease is revoked only if none of its keys is newer than the revision", () => {
   const bench = new Queue();
@@ -34,4 +34,16 @@ test("revoking a named key by its ID spares a newer key with the same name", () 
     "exists",
   ]);
   expect(levelOfOperation(revoke("a"))).toBe(11);
+});
+
+test("only the key of a delayed job has a delay", () => {
+  const bench = new Queue();
+  const [due, delayed] = bench.add([{ id: 1 }, { id: 2, delayMs: 1000 }]);
+  const isDelayed = (keys) => {
+    const compare = { kind: "number", field: "delay", keys, relation: ">", operand: 0 };
+    return bench.write({ kind: "txn", compare, success: [], failure: [] }).branch === "then";
+  };
+  const range = { prefix: keys.waiting, from: "", to: "" };
+  const others = [due, `${delayed}0`, keys.clock, "other", range];
+  expect([isDelayed(delayed), others.filter(isDelayed)]).toEqual([true, []]);
 });

@@ -125,7 +125,6 @@ export async function removeQueueIfUnchanged(
         count += page.length;
       }
     },
-    nowMs: () => performance.now(),
     onProgress: () => undefined,
   });
   if (!isRemoved) throw changedError();

@@ -66,7 +66,6 @@ export function BulkActions(props: {
         {
           ask: (jobs) =>
             requireConfirmation({ title: `${upperFirst(call)} ${jobs}?`, ...questions[call] }),
-          nowMs: () => performance.now(),
           onProgress: (count) => report(`${formatCount(count, "job")} ${done} so far …`),
         },
       );

@@ -97,7 +97,6 @@ export function QueueDetail({ name }: { readonly name: string }) {
             text: "This deletes its jobs, schedules, limits and pauses. If an application adds or changes a job before you answer, that job and the queue are kept.",
             action: "Remove the queue",
           }),
-        nowMs: () => performance.now(),
         onProgress: (count) => report(`${formatCount(count, "job")} deleted so far …`),
       });
       if (result.isRemoved) return `Removed the queue and ${formatCount(result.changed, "job")}.`;

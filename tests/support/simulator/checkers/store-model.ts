@@ -1508,6 +1508,7 @@ function compareHolds(compare: Compare, store: View): boolean {
     const orderOf = (text: string): number => Number(text > operand) - Number(text < operand);
     return held.every(({ value }) => relationHolds(relation, orderOf(toBinaryString(value))));
   }
+  assert(compare.field !== "delay", "queues have a simulation of their own");
   if (compare.field === "lease") {
     const operand = { lease: compare.operand, leaseTag: compare.leaseTag };
     return (held.length === 0 ? [{ lease: 0 }] : held).every((one) =>
