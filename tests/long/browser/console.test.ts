@@ -586,7 +586,9 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     expect(await queue.limits()).toEqual({ running: 7 });
     expect(await page.getByLabel("Running", { exact: true }).inputValue()).toBe("3");
     await button(page, "Close").click();
-    await button(page, "Cancel").click();
+    await button(page, "Set the limits").click();
+    await answer("Overwrite that change");
+    await page.getByText("At most 3 running").waitFor();
   });
 
   test("a deleted key is found beside a longer name, and undo restores its latest value", async () => {

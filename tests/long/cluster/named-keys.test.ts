@@ -123,12 +123,12 @@ test("a named key can be created, used, reissued after a secret rotation, and re
   };
   expect(await onTerminal("\r")).toEqual({ exit: 1, screen: expect.stringMatching(warning) });
   expect(await listed()).toEndWith("old-secret");
-  // A machine that does not have the new secret yet issues a key while the question is open.
+  // A machine that does not have the new secret yet reissues a key while the question is open.
   const oldSecretFile = join(cluster.folder, "old-secret");
   writeFileSync(oldSecretFile, secret, { mode: 0o600 });
-  const issue = () =>
-    keyFile("late", "create", "late", "--read", "late/", "--secret-file", oldSecretFile);
-  expect(await onTerminal("y\r", issue)).toEqual({
+  await keyFile("late", "create", "late", "--read", "late/");
+  const reissue = () => keyFile("late", "reissue", "late", "--secret-file", oldSecretFile);
+  expect(await onTerminal("y\r", reissue)).toEqual({
     exit: 1,
     screen: expect.stringMatching(/rotation-incomplete.*the question did not list: late/s),
   });

@@ -2,6 +2,8 @@
 import { describe, expect, spyOn, test } from "bun:test";
 import * as questions from "../../../src/cli/confirm.ts";
 import { Client } from "../../../src/connection/client.ts";
+import { keysOfQueue } from "../../../src/library/queue/jobs.ts";
+import { cancelShownJob } from "../../../src/library/queue/shown-jobs.ts";
 import { levelOfOperation } from "../../../src/operations/levels.ts";
 import { gate, useBench } from "../library/recipe-support.ts";
 import { fillStore, restartWithQuota } from "../patterns/support.ts";
@@ -169,6 +171,19 @@ describe.each([10, 11])("at feature level %d", (level) => {
       ]);
     },
   );
+
+  test("the web UI cancels a job that it showed as delayed only while the job is not due", async () => {
+    await restart();
+    const queue = t.boat.queue("q");
+    await queue.add(1, { id: "due", delayMs: 2000 });
+    await queue.add(1, { id: "later", delayMs: hourMs });
+    const shown = await Promise.all(["due", "later"].map((id) => queue.get(id)));
+    await t.cluster.advance(3000);
+    const calls = { root: t.boat, unixMs: () => 0 };
+    const cancel = (job) => cancelShownJob(calls, keysOfQueue("q"), job);
+    expect(await Promise.all(shown.map(cancel))).toEqual([false, true]);
+    expect([await stateOf("due"), await stateOf("later")]).toEqual(["waiting", undefined]);
+  });
 
   test.each(["failed", "completed"].flatMap((state) => moments.map((moment) => [state, moment])))(
     "`discard` leaves out the %s jobs that finish or become old enough later (%s)",

@@ -3,20 +3,17 @@
  * available for each job.
  */
 import { useState } from "preact/hooks";
-import { resolveFailedJob } from "../../../library/queue/failed-jobs.ts";
-import { cancelJob, type LocatedJob, rescheduleJob } from "../../../library/queue/job-changes.ts";
 import { listJobs } from "../../../library/queue/job-list.ts";
-import { failedJob, getJob } from "../../../library/queue/job-lookup.ts";
-import {
-  describeJob,
-  type JobInfo,
-  type JobState,
-  jobStates,
-  type StoredJob,
-} from "../../../library/queue/job-types.ts";
-import { type JobRecord, keysOfQueue, type QueueKeys } from "../../../library/queue/jobs.ts";
+import { getJob } from "../../../library/queue/job-lookup.ts";
+import { type JobInfo, type JobState, jobStates } from "../../../library/queue/job-types.ts";
+import { keysOfQueue } from "../../../library/queue/jobs.ts";
 import type { QueueSummary } from "../../../library/queue/queue-admin.ts";
 import { readGroup } from "../../../library/queue/queue-groups.ts";
+import {
+  cancelShownJob,
+  resolveShownJob,
+  startShownJob,
+} from "../../../library/queue/shown-jobs.ts";
 import { askForConfirmation } from "../../components/confirmation.tsx";
 import { Name } from "../../components/stored-text.tsx";
 import { formatKey, formatNumber, toKey, upperFirst } from "../../format.ts";
@@ -200,22 +197,6 @@ export function Jobs({
   );
 }
 
-/** An ID can be reused, and a coalescing job can get new data, so the ID does not identify a job. */
-const isRecordOf =
-  (shown: JobInfo) =>
-  ({ addedAt, data }: JobRecord): boolean =>
-    addedAt === shown.times.addedAt && JSON.stringify(data) === JSON.stringify(shown.data);
-
-/** Returns whether an unfinished job is still in the run, or the wait, in which it was shown. */
-const isAsShown =
-  (keys: QueueKeys, shown: JobInfo) =>
-  ({ place, entry, record }: LocatedJob): boolean => {
-    if (!isRecordOf(shown)(record)) return false;
-    const { attempts, times } = describeJob(keys, { place, entry, record } as StoredJob, null);
-    const isSameRun = attempts === shown.attempts && times.startedAt === shown.times.startedAt;
-    return isSameRun && (place === "running") === (shown.state === "running");
-  };
-
 function useJobActions(queue: string) {
   const keys = keysOfQueue(queue);
   const { isBusy, run } = useAction();
@@ -236,16 +217,9 @@ function useJobActions(queue: string) {
       action: "Discard",
     };
     if (call === "discard" && !(await askForConfirmation(question))) return;
-    await change(`1 job ${doneTexts[call]}.`, async () => {
-      const { root } = writingCalls();
-      const entry = await root.get(keys.failed + job.id);
-      if (entry === null) return false;
-      const stored = failedJob(keys, entry);
-      const { finishedAt } = describeJob(keys, stored, null).times;
-      if (!isRecordOf(job)(stored.record) || finishedAt !== job.times.finishedAt) return false;
-      const action = call === "retry" ? "retry" : "delete";
-      return await resolveFailedJob(root, keys, { action, entry }, {});
-    });
+    await change(`1 job ${doneTexts[call]}.`, () =>
+      resolveShownJob(writingCalls(), keys, { call, shown: job }),
+    );
   };
   const cancel = async (job: JobInfo): Promise<void> => {
     const text =
@@ -254,18 +228,10 @@ function useJobActions(queue: string) {
         : "This deletes the job and its data.";
     const buttons = { action: "Cancel the job", dismissal: "Keep the job" };
     if (await askForConfirmation({ title: titleOf("Cancel", job.id), text, ...buttons }))
-      await change("The job was cancelled.", async () => {
-        const calls = writingCalls();
-        // Becoming due does not write the job, so only its state shows that.
-        const current = await getJob(calls, keys, job.id, {});
-        if (current?.state !== job.state) return false;
-        return await cancelJob(calls, keys, job.id, {}, isAsShown(keys, job));
-      });
+      await change("The job was cancelled.", () => cancelShownJob(writingCalls(), keys, job));
   };
   const start = (job: JobInfo) =>
-    change("The job is due now.", () =>
-      rescheduleJob(writingCalls(), keys, job.id, { delayMs: 0 }, isAsShown(keys, job)),
-    );
+    change("The job is due now.", () => startShownJob(writingCalls(), keys, job));
   const openForm = (kind: "copy" | "correction", id: string): Promise<void> =>
     run(async () => {
       await openJobForm(queue, await readTemplate(queue, { kind, id }));
