@@ -14,7 +14,7 @@ const optionalRequirements: readonly RegExp[] = [
   /^Go and the module /,
   /^TLC \(/,
   /^Node\.js 24$/,
-  /^`(weed|zsh|fish)` /,
+  /^`(weed|aws|zsh|fish)` /,
   // Other projects' test data, which is not part of this repository.
   / of github\.com\//,
   // Properties of the machine.

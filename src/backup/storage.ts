@@ -6,7 +6,12 @@ import { concat } from "../base/bytes.ts";
 
 export type Chunks = Iterable<Uint8Array> | AsyncIterable<Uint8Array>;
 
-export type StoredFile = { readonly name: string; readonly bytes: number };
+export type StoredFile = {
+  readonly name: string;
+  readonly bytes: number;
+  /** Set if the file is in a storage class from which it must be retrieved before it can be read. */
+  readonly isArchived?: true;
+};
 
 /** Retry options, for backends that retry their requests. */
 export type Attempts = {
@@ -14,7 +19,7 @@ export type Attempts = {
   readonly signal?: AbortSignal | undefined;
   /** Called with the error before each retry. */
   readonly onRetry?: ((error: unknown) => void) | undefined;
-  /** The caller's timeout. A long one gives a slow service more time to respond. */
+  /** The caller's timeout. A long one gives a slow or overloaded service more time. */
   readonly timeoutMs?: number | undefined;
 };
 

@@ -45,10 +45,15 @@ import { catalogsOf, chooseCatalog, type StoreChoice } from "./stores.ts";
 /** The codes with which Cloudflare R2 and Google Cloud Storage refuse to delete a young object. */
 const lockCodes = ["ObjectLockedByBucketPolicy", "RetentionPolicyNotMet"];
 
+/** The code with which S3 refuses to read an archived object. */
+const archivedCode = "InvalidObjectState";
+
 function adviceFor(location: string, problem: string): string {
   if (!location.startsWith("s3://")) return "check the path, its permissions and the free space";
   if (lockCodes.some((code) => problem.includes(code)))
     return "the bucket locks this file; a backup will remove it after the lock has expired";
+  if (problem.includes(archivedCode))
+    return "the file is archived; retrieve the backup's files, as with `aws s3api restore-object`, and remove the lifecycle rule that archives them";
   if (problem.includes("RequestTimeTooSkewed")) return "correct this machine's clock";
   if (/SELF_SIGNED_CERT|UNABLE_TO_(VERIFY_LEAF|GET_ISSUER)/.test(problem))
     return "to trust the server, set NODE_EXTRA_CA_CERTS to a file with its certificate or its CA's";
@@ -65,6 +70,8 @@ export class TargetError extends OperatorError {
    * file.
    */
   readonly isMissing: boolean;
+  /** True if the file is missing or archived, so that a running backup must do without it. */
+  readonly isUnavailable: boolean;
   /**
    * True if the error was caused by incorrect settings or missing permissions, in which case
    * retrying will not help.
@@ -90,6 +97,7 @@ export class TargetError extends OperatorError {
     this.isMissing = location.startsWith("s3://")
       ? code === "NoSuchKey" && action !== "list"
       : code === "ENOENT";
+    this.isUnavailable = this.isMissing || code === archivedCode;
     this.isRefused = cause instanceof RefusedError;
     this.isDenied = this.isRefused || code === "EPERM" || code === "EACCES";
     this.isLocked = lockCodes.includes(code ?? "");
@@ -255,10 +263,34 @@ export class BackupTarget {
       "the name shows whether the file is encrypted",
     );
     if (key !== undefined) await this.#writeGuard(key, name);
-    await this.#put(name, key === undefined ? observed() : encrypted(key)).catch((error) => {
-      throw failures[0] ?? error;
-    });
+    try {
+      await this.#put(name, key === undefined ? observed() : encrypted(key));
+    } catch (error) {
+      if (failures.length > 0) throw failures[0];
+      return await this.#findEarlierWrite(name, error);
+    }
     return { name, bytes: key === undefined ? sizes.plain : sizes.encrypted };
+  }
+
+  /**
+   * Returns the file if an attempt whose response was lost has already stored it, and otherwise
+   * throws `error`. A bucket then refuses the retry if it locks its objects, or if the retry completes
+   * an upload. A name identifies its contents, and each file includes its name and checksums. The bytes
+   * cannot be compared instead, because each attempt encrypts them differently.
+   */
+  async #findEarlierWrite(name: string, error: unknown): Promise<StoredFile> {
+    if (!(error instanceof TargetError) || !error.isRefused) throw error;
+    try {
+      const lookUp = (attempts: Attempts) => this.#storage.lookUp([name], attempts);
+      const { files } = await this.#call("list", this.location, lookUp);
+      const file = files.find((one) => one.name === name);
+      if (file === undefined) throw error;
+      // The guard file has no contents that matter.
+      if (name !== guardFileName) for await (const _ of this.read(file));
+      return file;
+    } catch {
+      throw error;
+    }
   }
 
   /**
@@ -269,7 +301,7 @@ export class BackupTarget {
     const { exists } = this.#guard;
     if (exists && parseBackupFileName(nextName)?.kind !== "full") return;
     await this.#put(guardFileName, encrypt(key, [encodeUtf8(guardText)])).catch((error) => {
-      if (!exists) throw error;
+      return exists ? undefined : this.#findEarlierWrite(guardFileName, error);
     });
     this.#guard.exists = true;
   }

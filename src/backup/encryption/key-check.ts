@@ -65,14 +65,14 @@ export const isForOtherKeys = async (target: BackupTarget, file: BackupFile): Pr
 
 type Header = { readonly recipients: Recipients | null; readonly keyError: BackupKeyError | null };
 
-/** Returns null if the file is damaged or has been deleted. */
+/** Returns null if the file is damaged, archived or deleted. */
 async function readHeader(target: BackupTarget, file: BackupFile): Promise<Header | null> {
   try {
     for await (const block of target.read(file))
       if (block.kind === "header") return { recipients: block.recipients ?? null, keyError: null };
   } catch (error) {
     if (error instanceof BackupKeyError) return { recipients: error.recipients, keyError: error };
-    const hasGone = error instanceof TargetError && error.isMissing;
+    const hasGone = error instanceof TargetError && error.isUnavailable;
     if (!hasGone && !(error instanceof DamagedBackupError)) throw error;
   }
   return null;

@@ -39,6 +39,9 @@ const garbageBytesPerFile = 4000;
 /** A look-up lists twice as many files as it wants, plus this many, to see other writers' files. */
 const nearbyFiles = 16;
 
+/** The storage classes that do not serve reads. `GLACIER_IR` and Google's `ARCHIVE` do. */
+const archiveClasses = ["GLACIER", "DEEP_ARCHIVE"];
+
 type ListingPage = {
   readonly batches: Iterable<readonly StoredFile[]>;
   readonly next: string | null;
@@ -152,15 +155,13 @@ export class BucketStorage implements Storage {
     const uploadId = await this.#requests.send(start, attempts, parseUploadId);
     try {
       const etags: string[] = [];
-      let bytes = 0;
       for (let body: Uint8Array | undefined = first; body; body = (await parts.next()).value) {
         const query = { partNumber: `${etags.length + 1}`, uploadId };
         etags.push(
           await this.#requests.send({ method: "PUT", name, query, body }, attempts, etagOf),
         );
-        bytes += body.length;
       }
-      await this.#complete({ name, bytes, uploadId, etags }, attempts);
+      await this.#complete({ name, uploadId, etags }, attempts);
     } catch (error) {
       const abort = { method: "DELETE", name, query: { uploadId } } as const;
       await this.#requests
@@ -171,32 +172,20 @@ export class BucketStorage implements Storage {
   }
 
   async #complete(
-    upload: StoredFile & { readonly uploadId: string; readonly etags: readonly string[] },
+    upload: { readonly name: string; readonly uploadId: string; readonly etags: readonly string[] },
     attempts: Attempts,
   ): Promise<void> {
-    const { name, bytes, uploadId, etags } = upload;
+    const { name, uploadId, etags } = upload;
     const parts = etags.map(
       (etag, at) => `<Part><PartNumber>${at + 1}</PartNumber><ETag>${etag}</ETag></Part>`,
     );
     const body = encodeUtf8(`<CompleteMultipartUpload>${parts.join("")}</CompleteMultipartUpload>`);
     const headers = { "content-type": "application/xml" };
     const request = { method: "POST", name, query: { uploadId }, headers, body } as const;
-    try {
-      await this.#requests.send(request, attempts, (response) => {
-        // S3 sends status 200 before it knows the outcome, so the body can still contain an error.
-        if (!response.body.includes("<CompleteMultipartUploadResult")) throw errorIn(response);
-      });
-    } catch (error) {
-      // An earlier attempt may have completed the upload even though its response was lost.
-      const files =
-        errorCode(error) === "NoSuchUpload"
-          ? await this.list(
-              attempts,
-              collectFiles((other) => other === name),
-            )
-          : [];
-      if (!files.some((file) => file.name === name && file.bytes === bytes)) throw error;
-    }
+    await this.#requests.send(request, attempts, (response) => {
+      // S3 sends status 200 before it knows the outcome, and the body can end before the result.
+      if (!response.body.includes("<CompleteMultipartUploadResult")) throw errorIn(response);
+    });
   }
 
   async remove(name: string, attempts: Attempts): Promise<void> {
@@ -259,7 +248,9 @@ function* parseObjects(body: Buffer): Generator<readonly StoredFile[]> {
     if (end < 0) break;
     const item = body.toString("utf8", start, end);
     const name = (elementIn(item, "Key") ?? "").split("/").at(-1)!;
-    if (files.push({ name, bytes: Number(elementIn(item, "Size")) }) < batchFiles) continue;
+    const file = { name, bytes: Number(elementIn(item, "Size")) };
+    const isArchived = archiveClasses.includes(elementIn(item, "StorageClass") ?? "");
+    if (files.push(isArchived ? { ...file, isArchived } : file) < batchFiles) continue;
     yield files.splice(0);
     applicationGarbage.onWork(garbageBytesPerFile * batchFiles);
   }

@@ -48,10 +48,16 @@ export function findBucket(location: string, variables: Variables): Bucket {
   return { ...urls, region, ...(otherRegion === region ? {} : { otherRegion }), prefix };
 }
 
-const regionOf = (variables: Variables, endpoint: URL | null): string =>
-  firstSetting(variables, "S3_REGION", "AWS_REGION")?.value ??
-  regionIn(endpoint) ??
-  (variables["AWS_DEFAULT_REGION"] || (endpoint === null ? "us-east-1" : "auto"));
+function regionOf(variables: Variables, endpoint: URL | null): string {
+  // R2 rejects the regions of AWS, which a hosting platform may have set for its own services.
+  const isR2 = endpoint?.hostname.endsWith(".r2.cloudflarestorage.com") === true;
+  if (isR2) return variables["S3_REGION"] || "auto";
+  return (
+    firstSetting(variables, "S3_REGION", "AWS_REGION")?.value ??
+    regionIn(endpoint) ??
+    (variables["AWS_DEFAULT_REGION"] || (endpoint === null ? "us-east-1" : "auto"))
+  );
+}
 
 type AddressingStyle = "auto" | "path" | "virtual";
 
@@ -87,7 +93,6 @@ function urlsAt(
 
 function regionIn(endpoint: URL | null): string | undefined {
   if (endpoint?.hostname === "s3.amazonaws.com") return "us-east-1";
-  if (endpoint?.hostname.endsWith(".r2.cloudflarestorage.com")) return "auto";
   const pattern = /\.([a-z]+(?:-[a-z]+)+-\d+)\.(?:vpce\.)?amazonaws\.com(?:\.cn)?$/;
   return pattern.exec(endpoint?.hostname ?? "")?.[1];
 }

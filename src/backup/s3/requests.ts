@@ -14,6 +14,7 @@ import { GrowingBuffer } from "./growing-buffer.ts";
 
 export const s3Limits = {
   partBytes: 8 << 20,
+  /** If the server asks for a retry, further attempts follow until the caller's timeout. */
   attemptsMax: 8,
   /**
    * The delay before the first retry. It doubles with each attempt up to `backoffMsMax`, and jitter
@@ -31,13 +32,10 @@ export const s3Limits = {
   silencesMax: 4,
   /**
    * A body of at least this size is passed to `fetch` as a stream. On Node.js, `fetch` makes three
-   * copies of a byte array, and keeps them beyond the request. Other runtimes may drop the
+   * copies of a byte array, and keeps them beyond the request. Deno may drop the
    * `Content-Length` of a stream, which S3 requires.
    */
-  streamedBytesMin:
-    process.versions.bun === undefined && process.versions["deno"] === undefined
-      ? 1 << 20
-      : Number.POSITIVE_INFINITY,
+  streamedBytesMin: process.versions["deno"] === undefined ? 1 << 20 : Number.POSITIVE_INFINITY,
 } as const;
 
 export type S3Limits = Record<keyof typeof s3Limits, number>;
@@ -57,6 +55,9 @@ export type S3Response = Pick<Response, "status" | "headers"> & { readonly body:
 
 /** The caller's timeout can be infinite, but a dead connection must be given up eventually. */
 const timeoutMsMax = 60 * 60 * 1000;
+
+/** One request tries the configured region, the fallback, and the one that the server names. */
+const regionsMax = 3;
 
 const transientCodes = [
   "RequestTimeout",
@@ -112,6 +113,34 @@ const streamOf = (bytes: Uint8Array): ReadableStream<Uint8Array> =>
 
 class SilenceError extends Error {}
 
+/** The server has asked for the request to be repeated, after `afterMs` at the earliest. */
+class RetryError extends Error {
+  readonly code: string | null;
+  readonly afterMs: number;
+
+  constructor(message: string, code: string | null, afterMs: number) {
+    super(message);
+    this.code = code;
+    this.afterMs = afterMs;
+  }
+}
+
+/** The server has refused the request, and has named the bucket's region. */
+class RegionError extends RefusedError {
+  readonly region: string;
+
+  constructor(message: string, code: string | null, region: string) {
+    super(message, code);
+    this.region = region;
+  }
+}
+
+/** S3 can report an error with status 200. A file's contents are never examined. */
+const isFailure = ({ method, name }: S3Request, { status, body }: S3Response): boolean =>
+  status >= 300 ||
+  ((method !== "GET" || name === undefined) &&
+    /^\s*(<\?xml[^>]*>)?\s*<Error[\s>]/.test(body.toString("utf8", 0, 4096)));
+
 export class BucketRequests {
   readonly bucket: Bucket;
   readonly #credentials: Credentials;
@@ -119,8 +148,8 @@ export class BucketRequests {
   /** The bucket URL in use. It switches to `hostedUrl` if the server requires that form. */
   #url: string;
   /**
-   * The region used to sign requests. If the server rejects the initial region, this field is
-   * changed to `bucket.otherRegion`.
+   * The region used to sign requests. If the server rejects it, it changes to the region that the
+   * server names, or else to `bucket.otherRegion`.
    */
   #region: string;
   /** How long the last listing took to start. The next one is given at least twice as long. */
@@ -145,10 +174,14 @@ export class BucketRequests {
   ): Promise<T> {
     const { attemptsMax, silencesMax, backoffMs, backoffMsMax, streamedBytesMin } = this.#limits;
     const waitsMs = this.#planWaits(request, timeoutMs);
+    const deadline = performance.now() + Math.min(timeoutMs, timeoutMsMax);
+    const rejectedRegions = new Set<string>();
     let silences = 0;
     let hasNewKeys = false;
     for (let attempt = 1; ; attempt++) {
       let keys: Keys | null = null;
+      const fullPauseMs = Math.min(backoffMsMax, backoffMs * 2 ** (attempt - 1));
+      let pauseMs = fullPauseMs * (1 - Math.random() / 2);
       const url = this.#url;
       const region = this.#region;
       // Retries never use a stream, in case the application has wrapped `fetch` and cannot send one.
@@ -163,18 +196,19 @@ export class BucketRequests {
           silenceMs,
           isStreamed,
         });
-        if (response.status >= 300) throw errorIn(response);
+        if (isFailure(request, response)) throw errorIn(response);
         return accept(response);
       } catch (error) {
         signal?.throwIfAborted();
         if (error instanceof RefusedError) {
           if (isStreamed) continue;
-          const { hostedUrl, otherRegion = region } = this.bucket;
+          const { hostedUrl } = this.bucket;
           if (hostedUrl !== null && url !== hostedUrl && wantsHostedBucket(request, error)) {
             this.#url = hostedUrl;
             continue;
           }
-          if (region !== otherRegion && mayWantOtherRegion(error)) {
+          const otherRegion = this.#regionAfter(error, rejectedRegions.add(region));
+          if (otherRegion !== undefined) {
             this.#region = otherRegion;
             continue;
           }
@@ -184,14 +218,24 @@ export class BucketRequests {
           continue;
         }
         if (error instanceof SilenceError) silences += 1;
-        if (attempt >= attemptsMax || silences === silencesMax) throw error;
+        const leftMs = error instanceof RetryError ? deadline - performance.now() : 0;
+        if ((attempt >= attemptsMax && leftMs <= 0) || silences === silencesMax) throw error;
+        // A short timeout still allows the usual pauses.
+        if (error instanceof RetryError)
+          pauseMs = Math.max(pauseMs, Math.min(error.afterMs, Math.max(leftMs, fullPauseMs)));
         onRetry?.(error);
       }
-      const pauseMs = Math.min(backoffMsMax, backoffMs * 2 ** (attempt - 1));
       // If the signal aborts the sleep, ignore the error. The next attempt will throw the abort
       // reason anyway.
-      await sleep(pauseMs * (1 - Math.random() / 2), null, { signal }).catch(() => null);
+      await sleep(pauseMs, null, { signal }).catch(() => null);
     }
+  }
+
+  /** Returns the region to try next, if the error can be caused by a wrong one. */
+  #regionAfter(error: RefusedError, rejected: ReadonlySet<string>): string | undefined {
+    if (!mayWantOtherRegion(error) || rejected.size >= regionsMax) return undefined;
+    const named = error instanceof RegionError ? error.region : undefined;
+    return [named, this.bucket.otherRegion].find((one) => one !== undefined && !rejected.has(one));
   }
 
   /**
@@ -234,7 +278,7 @@ export class BucketRequests {
     try {
       allow(silenceMs + (1000 * 2 ** silences * (body?.length ?? 0)) / uploadBytesPerSecond);
       // Redirects are not followed, because they would need a new signature and would leak the
-      // session token to another host.
+      // session token to another host. After a temporary one, the request is repeated here.
       const options = { method, headers, redirect: "manual", signal: ending.signal } as const;
       const stream = isStreamed && body ? { body: streamOf(body), duplex: "half" as const } : null;
       if (stream !== null) headers.set("content-length", `${body?.length}`);
@@ -284,16 +328,24 @@ export class BucketRequests {
 export function errorIn({ status, headers, body }: S3Response): Error {
   const text = body.toString("utf8", 0, 4096);
   const code = elementIn(text, "Code");
-  const region = status === 301 || status === 400 ? headers.get("x-amz-bucket-region") : null;
-  const hint = region === null ? "" : `; the bucket is in the region ${region}`;
-  const message = `${elementIn(text, "Message") ?? `HTTP status ${status}`}${hint}`;
+  const message = elementIn(text, "Message") ?? `HTTP status ${status}`;
   const isTransient =
     (status >= 500 && status !== 501) ||
-    [200, 408, 429].includes(status) ||
+    [200, 307, 408, 429].includes(status) ||
     transientCodes.includes(code ?? "");
-  return isTransient
-    ? Object.assign(new Error(message), { code })
-    : new RefusedError(message, code);
+  if (isTransient) return new RetryError(message, code, retryAfterMsIn(headers));
+  const region = headers.get("x-amz-bucket-region") ?? elementIn(text, "Region") ?? "";
+  if ((status !== 301 && status !== 400) || !/^[\w-]+$/.test(region))
+    return new RefusedError(message, code);
+  const hinted = `${message}; the bucket is in the region ${region}`;
+  // After a permanent redirect, the host is wrong too, and the user has not named another one.
+  return status === 301 ? new RefusedError(hinted, code) : new RegionError(hinted, code, region);
+}
+
+/** The header holds either a number of seconds or a date. */
+function retryAfterMsIn(headers: Headers): number {
+  const text = headers.get("retry-after") ?? "";
+  return /^\d+$/.test(text) ? 1000 * Number(text) : Date.parse(text) - Date.now() || 0;
 }
 
 const entities: Readonly<Record<string, string>> = {

@@ -38,18 +38,23 @@ export class KnownFiles {
 
   /** The files that a restore can use, except for the old full copies. */
   get catalog(): Catalog {
-    this.#catalog ??= this.#usableFiles([...this.#files.values()]);
+    this.#catalog ??= this.#usableFiles(
+      [...this.#files.values()].filter(({ isArchived }) => isArchived === undefined),
+    );
     return this.#catalog;
   }
 
-  /** Builds a catalog that also has the old full copies. */
+  /** Builds a catalog that also has the old full copies and the archived files, which expire too. */
   history(): Catalog {
     return this.#usableFiles([...this.#oldCopies.values(), ...this.#files.values()]);
   }
 
   /** All known full copies. */
   get fulls(): readonly BackupFile[] {
-    return [...this.#oldCopies.values(), ...this.catalog.fulls];
+    const archived = [...this.#files.values()].filter(
+      ({ kind, isArchived }) => kind === "full" && isArchived,
+    );
+    return [...this.#oldCopies.values(), ...archived, ...this.catalog.fulls];
   }
 
   /**

@@ -411,6 +411,42 @@ test("an export completes even if its revision is compacted repeatedly", async (
 });
 
 const weed = Bun.which("weed");
+const aws = Bun.which("aws");
+
+/** Runs the manual's recipes on a bucket whose backup files have been overwritten and deleted. */
+async function followVersioningRecipes(): Promise<void> {
+  const shell = async (script: string): Promise<void> => {
+    const { exit, stderr } = await start(["bash", "-eo", "pipefail", "-c", script], {
+      PATH: process.env["PATH"]!,
+      HOME: folder,
+      AWS_ENDPOINT_URL: environment.S3_ENDPOINT,
+      AWS_ACCESS_KEY_ID: environment.S3_ACCESS_KEY_ID,
+      AWS_SECRET_ACCESS_KEY: environment.S3_SECRET_ACCESS_KEY,
+      AWS_DEFAULT_REGION: "us-east-1",
+      AWS_EC2_METADATA_DISABLED: "true",
+    }).result;
+    expect({ exit, stderr }).toMatchObject({ exit: 0 });
+  };
+  const manual = await Bun.file(join(import.meta.dir, "../../../docs/reference/backups.md")).text();
+  const [lifecycle, download] = manual
+    .split("### Versioned buckets")[1]!
+    .matchAll(/```sh\n(.*?)```/gs)
+    .map(([, script]) => script!.replaceAll("BUCKET", "versioned").replaceAll("PREFIX", "boat"));
+  await shell(`aws s3api create-bucket --bucket versioned
+    aws s3api put-bucket-versioning --bucket versioned --versioning-configuration Status=Enabled`);
+  await shell(lifecycle!);
+  await run(source, "client put s3/versioned kept");
+  await run(source, "cluster backup s3://versioned/boat");
+  await shell(`for key in $(aws s3api list-objects-v2 --bucket versioned --query 'Contents[].Key' --output text); do
+      echo spoiled | aws s3 cp - "s3://versioned/$key"
+    done
+    aws s3 rm --recursive s3://versioned/boat/`);
+  expect((await attempt(source, "cluster restore s3://versioned/boat --verify")).exit).not.toBe(0);
+  await shell(download!);
+  await using restored = await startEmptyCluster();
+  await run(restored, "cluster restore recovered");
+  expect(await run(restored, "client get s3/versioned")).toContain("kept");
+}
 
 test.skipIf(lacks("`weed` of SeaweedFS on the PATH", weed !== null))(
   "a backup to S3 resumes after an S3 outage",
@@ -506,5 +542,6 @@ test.skipIf(lacks("`weed` of SeaweedFS on the PATH", weed !== null))(
       exit: 7,
       stderr: expect.stringContaining("SignatureDoesNotMatch"),
     });
+    if (!lacks("`aws` on the PATH", aws !== null)) await followVersioningRecipes();
   },
 );

@@ -1,14 +1,18 @@
 /** Implements the listing calls of a backup's `Storage` for files in a map. */
 import { collectFiles, type Storage, type StoredFile } from "../../../src/backup/storage.ts";
 
-type Files = ReadonlyMap<string, { readonly length: number }>;
+type Files = ReadonlyMap<string, { readonly length: number; readonly isArchived?: true }>;
 
 /** `reach` returns the files for each call, and can throw to simulate a fault. */
 export function memoryListing(
   reach: () => Files | Promise<Files>,
 ): Pick<Storage, "list" | "lookUp"> {
   const listAll = async (): Promise<StoredFile[]> =>
-    [...(await reach())].map(([name, { length }]) => ({ name, bytes: length }));
+    [...(await reach())].map(([name, { length, isArchived }]) => ({
+      name,
+      bytes: length,
+      ...(isArchived && { isArchived }),
+    }));
   return {
     async list(_, collector = collectFiles(() => true)) {
       for (const files = await listAll(); files.length > 0;)

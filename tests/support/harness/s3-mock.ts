@@ -1,7 +1,7 @@
 /**
  * A mock S3 server, on loopback by default. It implements the behavior that backups depend on:
  * the checksums that Object Lock requires, multipart uploads, paginated listings and range
- * requests.
+ * requests. `state` turns on the behaviors that the providers document.
  */
 import { createHash } from "node:crypto";
 
@@ -35,7 +35,15 @@ export function startS3({ pageKeys = 1000, hostname = "127.0.0.1", port = 0 } = 
    */
   const faults: Partial<Record<Kind, Fault[]>> = {};
   const requests: { kind: Kind; headers: Headers; bytes: number }[] = [];
-  const state = { isDown: false };
+  const state = {
+    isDown: false,
+    /** Forbids overwriting and deleting objects, as a bucket lock of R2 does. */
+    isLocked: false,
+    /** If set, requests must be signed for this region, as with MinIO. */
+    region: null as string | null,
+  };
+  /** The keys of the objects that are in the storage class GLACIER. */
+  const archived = new Set<string>();
 
   function list(query: URLSearchParams): Response {
     const [prefix, after] = [
@@ -48,7 +56,7 @@ export function startS3({ pageKeys = 1000, hostname = "127.0.0.1", port = 0 } = 
     const page = keys.slice(0, Math.min(pageKeys, Number(query.get("max-keys") ?? pageKeys)));
     const items = page.map(
       (key) =>
-        `<Contents><Key>${escaped(key)}</Key><Size>${objects.get(key)!.length}</Size></Contents>`,
+        `<Contents><Key>${escaped(key)}</Key><Size>${objects.get(key)!.length}</Size><StorageClass>${archived.has(key) ? "GLACIER" : "STANDARD"}</StorageClass></Contents>`,
     );
     const more = keys.length > page.length;
     const next = more
@@ -67,6 +75,9 @@ export function startS3({ pageKeys = 1000, hostname = "127.0.0.1", port = 0 } = 
     const id = query.get("uploadId") ?? `${requests.length}+&`;
     const parts = uploads.get(id);
     if (query.has("uploadId") && parts === undefined) return s3Error(404, "NoSuchUpload");
+    if (state.isLocked && objects.has(key) && ["put", "start", "delete"].includes(kind))
+      return s3Error(403, "ObjectLockedByBucketPolicy");
+    if (kind === "get" && archived.has(key)) return s3Error(403, "InvalidObjectState");
     switch (kind) {
       case "list":
         return list(query);
@@ -108,6 +119,13 @@ export function startS3({ pageKeys = 1000, hostname = "127.0.0.1", port = 0 } = 
       const kind = kindOf(request.method, key, url.searchParams);
       requests.push({ kind, headers: request.headers, bytes: body.length });
       if (state.isDown) return s3Error(503, "ServiceUnavailable");
+      // Old versions protect a backup, so no request may name one.
+      if (url.searchParams.has("versionId")) return s3Error(403, "AccessDenied");
+      const { region } = state;
+      if (region !== null && !request.headers.get("authorization")!.includes(`/${region}/s3/`)) {
+        const text = `<Error><Code>AuthorizationHeaderMalformed</Code><Region>${region}</Region></Error>`;
+        return new Response(text, { status: 400 });
+      }
       const regular = (): Response => serve(kind, key, request, body);
       return faults[kind]?.shift()?.(regular, request) ?? regular();
     },
@@ -115,5 +133,15 @@ export function startS3({ pageKeys = 1000, hostname = "127.0.0.1", port = 0 } = 
   const endpoint = `http://127.0.0.1:${server.port}`;
   const variables = { S3_ENDPOINT: endpoint, S3_ACCESS_KEY_ID: "id", S3_SECRET_ACCESS_KEY: "key" };
   const stop = (): void => void server.stop(true);
-  return { objects, uploads, faults, requests, state, endpoint, variables, [Symbol.dispose]: stop };
+  return {
+    objects,
+    archived,
+    uploads,
+    faults,
+    requests,
+    state,
+    endpoint,
+    variables,
+    [Symbol.dispose]: stop,
+  };
 }

@@ -142,6 +142,8 @@ test.each([
   ["a missing newest file", (files) => files.delete(changes(1205)), 1204],
   ["a truncated file", (files) => files.set(changes(1204), []), 1203],
   ["a missing full copy", (files) => files.delete(full(1200)), null],
+  ["an archived file", (files) => files.set(changes(1204), { length: 1, isArchived: true }), 1203],
+  ["an archived access file", (files) => files.set(access, { length: 1, isArchived: true }), null],
   ["a missing access file", (files) => files.delete(access), null],
 ])("the checks of a large target notice %s", async (_, harm, restorable) => {
   const site = await open(aged);

@@ -230,31 +230,75 @@ test.each([
   );
 });
 
+test("an upload is completed with the numbers and ETags of its parts", async () => {
+  const completed = answer("<CompleteMultipartUploadResult>");
+  expect(
+    await time.finish(upload(bucket([started, part, part, completed], small))),
+  ).toBeUndefined();
+  const parts = [1, 2].map(
+    (number) => `<Part><PartNumber>${number}</PartNumber><ETag>e</ETag></Part>`,
+  );
+  const { body, headers } = requests[3];
+  expect([requests[0].url, `${Buffer.from(body)}`, headers.get("content-type")]).toEqual([
+    "https://s3.test/b/a?uploads=",
+    `<CompleteMultipartUpload>${parts.join("")}</CompleteMultipartUpload>`,
+    "application/xml",
+  ]);
+});
+
 test.each([
-  ["NoSuchUpload", "a", 3, true],
-  ["NoSuchUpload", "a", 2, false],
-  ["NoSuchUpload", "b", 3, false],
-  ["AccessDenied", "a", 3, false],
+  [503, "SlowDown"],
+  [429, "TooManyRequests"],
+  [307, "TemporaryRedirect"],
+  [200, "InternalError"],
 ])(
-  'whether an upload counts as complete after %s if the bucket has an object "%s" of %d bytes: %p',
-  async (code, key, size, isDone) => {
-    const objects = `<Contents></Contents><Contents><Key>${key}</Key><Size>${size}</Size></Contents>`;
-    const storage = bucket(
-      [started, part, part, refusal(code), answer(`${objects}</ListBucketResult>`)],
-      small,
-    );
-    expect((await time.finish(upload(storage)))?.code).toBe(isDone ? undefined : code);
-    const parts = [1, 2].map(
-      (number) => `<Part><PartNumber>${number}</PartNumber><ETag>e</ETag></Part>`,
-    );
-    const { body, headers } = requests[3];
-    expect([requests[0].url, `${Buffer.from(body)}`, headers.get("content-type")]).toEqual([
-      "https://s3.test/b/a?uploads=",
-      `<CompleteMultipartUpload>${parts.join("")}</CompleteMultipartUpload>`,
-      "application/xml",
-    ]);
+  "after status %d, a request is repeated at the same URL until the timeout",
+  async (status, code) => {
+    const error = `<?xml version="1.0"?>\n<Error><Code>${code}</Code></Error>`;
+    const storage = bucket([answer(error, status, { location: "https://other.test/" })]);
+    expect((await time.finish(storage.write("a", [], { timeoutMs: 300_000 }))).code).toBe(code);
+    expect(time.now()).toBeWithin(300_000, 305_000);
+    expect(new Set(requests.map(({ url }) => url))).toEqual(new Set(["https://s3.test/b/a"]));
   },
 );
+
+test("a server that does not respond to connections gets eight attempts, whatever the timeout", async () => {
+  await time.finish(
+    bucket([() => Promise.reject(new Error("reset"))]).list({ timeoutMs: 300_000 }),
+  );
+  expect(requests).toHaveLength(8);
+});
+
+test.each([
+  ["15", 300_000, 15_000],
+  [new Date(20_000).toUTCString(), 300_000, 20_000],
+  ["3600", 60_000, 60_000],
+  ["3600", 0, 100],
+  ["soon", 300_000, 75],
+])(
+  "with Retry-After: %s and a timeout of %d ms, the pause is %d ms",
+  async (value, timeoutMs, ms) => {
+    const storage = bucket([answer("", 503, { "retry-after": value }), answer()]);
+    await time.finish(storage.remove("a", { timeoutMs }));
+    expect(pauses()).toEqual([ms]);
+  },
+);
+
+test("a file that begins like an error is read as it is", async () => {
+  const read = bucket([answer("<Error>")]).read({ name: "a", bytes: 7 }, {});
+  expect((await time.finish(Array.fromAsync(read))).join()).toBe("<Error>");
+});
+
+test("a server that names a new region each time gets three requests", async () => {
+  let count = 0;
+  const storage = bucket([() => answer("", 400, { "x-amz-bucket-region": `r${++count}` })()]);
+  expect(await time.finish(storage.remove("a", {}))).toBeInstanceOf(RefusedError);
+  expect(requests.map(({ headers }) => headers.get("authorization").split("/")[2])).toEqual([
+    "r",
+    "r1",
+    "r2",
+  ]);
+});
 
 test("credentials are renewed 5 minutes before they expire or halfway through their lifetime, and stay in use if the renewal fails", async () => {
   const credentials = new Credentials(variables);

@@ -62,6 +62,11 @@ test.each([
     { S3_ENDPOINT: "a.r2.cloudflarestorage.com", AWS_DEFAULT_REGION: "x" },
     "https://a.r2.cloudflarestorage.com/b auto",
   ],
+  [
+    "b",
+    { S3_ENDPOINT: "a.r2.cloudflarestorage.com", AWS_REGION: "eu-west-1" },
+    "https://a.r2.cloudflarestorage.com/b auto",
+  ],
 ] as [string, Variables, string][])(
   "the bucket %s with the environment %j has the URL and region %s",
   (name, variables, expected) => {
@@ -132,6 +137,7 @@ test.each([
   s3.faults.put = faults;
   const storage = storageOf(s3.variables, { streamedBytesMin: 9 });
   for (const length of [9, 8]) await storage.write(`${length}`, [bytesOf(length)], {});
+  expect(s3.requests[0].headers.get("content-length")).toBe("9");
   expect(sent.mock.calls.map(([, { body }]) => body instanceof ReadableStream)).toEqual(expected);
   expect(sent.mock.calls[0][1].headers.get("content-length")).toBe("9");
   expect([...s3.objects.get(`${prefix}9`)]).toEqual([...bytesOf(9)]);
@@ -158,7 +164,9 @@ test.each(
   ),
 )("every kind of request is retried after %s", async (_, fault) => {
   using s3 = startS3();
-  for (const kind of kinds) s3.faults[kind] = [fault];
+  // An upload cannot be completed twice, so the target looks for the file (s3-providers.test.ts).
+  for (const kind of kinds)
+    if (kind !== "complete" || fault !== lostResponse) s3.faults[kind] = [fault];
   await useAll(storageOf(s3.variables, { silenceMs: 100, silencesMax: 8 }));
   expect(Object.values(s3.faults).flat()).toEqual([]);
 });
@@ -169,6 +177,7 @@ test("a request is retried if the response has status 200 but is not a valid res
   const truncated = "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>";
   s3.faults.list = [page, () => new Response(truncated)];
   s3.faults.complete = [() => s3Error(200, "Other"), page];
+  for (const kind of ["put", "delete"] as const) s3.faults[kind] = [() => s3Error(200, "Other")];
   for (const kind of ["start", "part", "get"] as const) s3.faults[kind] = [page];
   await useAll(storageOf(s3.variables));
 });
