@@ -1,5 +1,7 @@
 /** Divides the changes of an import or a restore into batches. */
-import { batchKeysMax, type KeyChange } from "./live-keys.ts";
+
+import { batchKeysMax } from "./destination.ts";
+import type { KeyChange } from "./live-keys.ts";
 
 /**
  * Maximum total size of the keys and values in a batch. A single key-value pair that exceeds this

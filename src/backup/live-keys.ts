@@ -22,7 +22,7 @@ import { decodeUtf8, fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import type { Revision } from "../base/ids.ts";
 import { pluralize } from "../base/plural.ts";
-import { formatLockName, type LockName } from "../client/locks/lock-queue.ts";
+import { formatLockName } from "../client/locks/lock-queue.ts";
 import {
   type Compare,
   getOperation,
@@ -34,18 +34,13 @@ import {
 } from "../operations/command.ts";
 import { isCounterKey } from "../operations/counter-keys.ts";
 import { splitLeaseId } from "../operations/lease-tags.ts";
-import {
-  parseQueueKey,
-  type QueueKeyKind,
-  queueKeysOf,
-  queuesPrefix,
-} from "../operations/queues/queue-keys.ts";
+import { parseLockEntry } from "../operations/lock-keys.ts";
+import { queuePrefixOf, queuesPrefix } from "../operations/queues/names-in-keys.ts";
 import type { Destination } from "./destination.ts";
+import { batchKeysMax } from "./destination.ts";
 import type { SavedLease } from "./export-format.ts";
+import { holdsQueueData, importMarkOf, queueOfKey } from "./job-keys.ts";
 import { expiryOf } from "./saved-expiry.ts";
-
-/** Maximum number of keys in a batch, which keeps each transaction short. */
-export const batchKeysMax = 512;
 
 /**
  * A key to write or delete. If `value` is null, the key is deleted, and `lease` is its current
@@ -105,7 +100,6 @@ type Group<Item> = { readonly kind: Kind; readonly name: string; readonly change
  */
 type OwnQueue = { readonly revision: number; last: string; seen: string | null };
 
-const lockPattern = /^(lock|elect|semaphore)\/(.+)\/[0-9a-f]{12}$/s;
 /** Matches the key of an etcd lock or election: the name, followed by the lease ID in hex. */
 const etcdLockPattern = /^(.+)\/([0-9a-f]{1,16})$/s;
 /**
@@ -116,33 +110,12 @@ const distinctDigitsMin = 8;
 const ratePrefix = "rate-limit/";
 const shownNamesMax = 3;
 
-/** The keys that a queue writes for its own use. Nothing is lost if the store keeps its own ones. */
-const bookkeepingKinds: readonly QueueKeyKind[] = [
-  "clock",
-  "signal",
-  "restored",
-  "wake",
-  "reserved",
-  "limit",
-  "moments",
-  "lastTurns",
-  "totals",
-  "crashes",
-];
-
-const holdsQueueData = ({ key, value }: KeyChange): boolean =>
-  value !== null && !bookkeepingKinds.includes(parseQueueKey(key)!.kind);
-
 function formatNames(names: ReadonlySet<string>): string {
   const shown = [...names].slice(0, shownNamesMax).join(", ");
   return names.size > shownNamesMax ? `${shown} and others` : shown;
 }
 
-const queuePrefix = (name: string): string => queueKeysOf(name).all;
-const markKey = (name: string): string => queueKeysOf(name).import;
 const textOf = (name: string): string => decodeUtf8(fromBinaryString(name)) ?? name;
-
-export const isQueueKey = (key: string): boolean => parseQueueKey(key) !== null;
 
 export class LiveKeys<Item extends KeyChange = KeyChange> {
   readonly #destination: Destination;
@@ -216,12 +189,11 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
     const sparesAll = this.#options.sparesOnlyLocks !== true;
     for (const change of changes) {
       const { key, value, lease } = change;
-      const parsed = sparesAll ? parseQueueKey(key) : null;
+      const queue = sparesAll ? queueOfKey(key) : null;
       const lock = lockNameOf(key);
-      if (parsed !== null) {
-        const { queue, kind } = parsed;
+      if (queue !== null) {
         // Skip the marker key of an unfinished import, because it is meaningless in another store.
-        if (kind === "import") continue;
+        if (key === importMarkOf(queue)) continue;
         if (value === null) this.#leaveOut({ kind: "queue", name: queue, changes: [change] });
         else add(queuesPrefix + queue, "queue", queue, change);
       } else if (lease === undefined) {
@@ -252,7 +224,9 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
     const names = [...this.#queues].flatMap(([name, own]) => (own === null ? [] : name));
     while (names.length > 0) {
       const part = names.splice(0, batchKeysMax);
-      const deletes = part.map((name): TxnOperation => ({ kind: "delete", key: markKey(name) }));
+      const deletes = part.map(
+        (name): TxnOperation => ({ kind: "delete", key: importMarkOf(name) }),
+      );
       await this.#destination.expect(txn(always, deletes), "transacted");
     }
   }
@@ -310,8 +284,10 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
     const step = (compare: Compare, changes: Item[], queue: OwnQueue | null = null) => {
       const puts = changes.map((change) => toPut({ ...change, key: nameOf(change.key) }));
       if (queue !== null)
-        puts.push(putOperation(markKey(name), fromBinaryString(`${queue.revision} ${queue.last}`)));
-      const failure = queue === null ? [] : [getOperation(markKey(name))];
+        puts.push(
+          putOperation(importMarkOf(name), fromBinaryString(`${queue.revision} ${queue.last}`)),
+        );
+      const failure = queue === null ? [] : [getOperation(importMarkOf(name))];
       const operation = txn(compare, this.#options.isDryRun === true ? [] : puts, failure);
       return { group: { ...group, changes }, queue, operation };
     };
@@ -344,7 +320,7 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
       this.#queues.set(name, queue);
       return null;
     }
-    const isNew = absent({ prefix: queuePrefix(name), from: "", to: "" });
+    const isNew = absent({ prefix: queuePrefixOf(name), from: "", to: "" });
     return step(known === undefined ? isNew : always, missing, queue);
   }
 
@@ -370,9 +346,8 @@ const isRateLimit = ({ key, value }: KeyChange): boolean =>
   (value === null || isCounterKey(key) || /^\d+:\d/.test(toBinaryString(value.subarray(0, 32))));
 
 function lockNameOf(key: string): string | null {
-  const [, kind, name] = lockPattern.exec(key) ?? [];
-  if (name === undefined) return null;
-  return formatLockName({ kind: kind as LockName["kind"], name: textOf(name) });
+  const lock = parseLockEntry(key);
+  return lock && formatLockName({ ...lock, name: textOf(lock.name) });
 }
 
 /**

@@ -5,32 +5,17 @@
  * A store's files do not record which revision of the parent was restored. To detect a copy, this
  * module therefore compares the store's keys with the states in the parent's history.
  */
+
 import { createHash } from "node:crypto";
-import { toBinaryString } from "../base/bytes.ts";
 import { type KeyVersion, noLease } from "../operations/command.ts";
-import { isLockEntry } from "../operations/limits.ts";
-import {
-  parsePointer,
-  parseQueueKey,
-  pointerBytesMax,
-  type QueueKeyKind,
-  splitAtTimes,
-} from "../operations/queues/queue-keys.ts";
+import { isLockEntry } from "../operations/lock-keys.ts";
 import { DamagedBackupError } from "./backup-file.ts";
 import type { BackupFile, Catalog } from "./catalog.ts";
 import { isForOtherKeys } from "./encryption/key-check.ts";
+import { isJobPointer, stableQueueKey } from "./job-keys.ts";
 import { loadBackup } from "./load.ts";
 import { isParentOf, startMs } from "./stores.ts";
 import type { BackupTarget } from "./target.ts";
-
-/**
- * Kinds of queue keys that hold no user data. The store, a restore or an idle worker writes them
- * for scheduling purposes.
- */
-const bookkeepingKinds: readonly QueueKeyKind[] = [
-  ...(["clock", "signal", "restored", "wake", "moments", "reserved"] as const),
-  ...(["place", "turns", "group", "lastTurns"] as const),
-];
 
 /** Cached results of `isCopy`, because a caller may check the same listing many times. */
 const verdicts = new WeakMap<Catalog, boolean>();
@@ -162,19 +147,7 @@ class Difference {
  * Returns the key with any embedded deadlines removed, since a restore changes those deadlines
  * (job-keys.ts). Returns null for lock entries and bookkeeping keys, which are not user data.
  */
-function stableName(key: string): string | null {
-  if (isLockEntry(key)) return null;
-  const parsed = parseQueueKey(key);
-  if (parsed === null) return key;
-  if (bookkeepingKinds.includes(parsed.kind)) return null;
-  const times = splitAtTimes(key, parsed);
-  return times === null ? key : times.head + times.middle + times.tail;
-}
+const stableName = (key: string): string | null => (isLockEntry(key) ? null : stableQueueKey(key));
 
-function digestOf(key: string, value: Uint8Array): string {
-  const isPointer =
-    parseQueueKey(key)?.kind === "id" &&
-    value.length <= pointerBytesMax &&
-    parsePointer(toBinaryString(value)) !== null;
-  return isPointer ? "" : createHash("sha256").update(value).digest("base64").slice(0, 16);
-}
+const digestOf = (key: string, value: Uint8Array): string =>
+  isJobPointer(key, value) ? "" : createHash("sha256").update(value).digest("base64").slice(0, 16);

@@ -13,7 +13,7 @@ import { type ExitCode, exitCodes } from "../base/error.ts";
 import { formatSlowdown, slowdownAdvice } from "../machine/slowdown.ts";
 import { type Operation, type Reply, storeLimits, type TxnRefusal } from "../operations/command.ts";
 import { addedJobBytes } from "../operations/queues/indexed-keys.ts";
-import { parseGroup, queueNameOf } from "../operations/queues/queue-keys.ts";
+import { parseGroup, queueNameOf } from "../operations/queues/names-in-keys.ts";
 import { type InvalidOperationReason, invalidOperationReasons } from "../operations/validation.ts";
 import { explainDenial } from "./denial.ts";
 import { findRejectedKey } from "./own-key.ts";

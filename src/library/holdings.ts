@@ -4,17 +4,13 @@ import { describeValue } from "../base/describe-value.ts";
 import type { Millis } from "../base/ids.ts";
 import type { Random } from "../base/random.ts";
 import type { LockServices } from "../client/locks/lock-client.ts";
-import {
-  formatLockName,
-  type LockName,
-  queuePrefix,
-  waiterKey,
-} from "../client/locks/lock-queue.ts";
+import { formatLockName, queuePrefix } from "../client/locks/lock-queue.ts";
 import { undoGrant, withdraw } from "../client/locks/withdrawal.ts";
 import type { StorePin } from "../client/stores/known-store.ts";
 import { holderOf } from "../connection/client.ts";
 import { lockServicesOf } from "../connection/lock-runner.ts";
 import { type LeaseId, noLease, storeLimits } from "../operations/command.ts";
+import { type LockName, waiterKey } from "../operations/lock-keys.ts";
 import {
   argumentError,
   checkArgument,

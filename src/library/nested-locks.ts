@@ -8,7 +8,8 @@
  */
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { Clock } from "../base/clock.ts";
-import { formatLockName, type LockName } from "../client/locks/lock-queue.ts";
+import { formatLockName } from "../client/locks/lock-queue.ts";
+import type { LockName } from "../operations/lock-keys.ts";
 import { callAfter } from "./host/host.ts";
 import { warnOnce } from "./warnings.ts";
 

@@ -17,7 +17,7 @@ import {
   type TxnOperationReply,
 } from "../operations/command.ts";
 import type { Blocker, CoalesceMode, TimeScale } from "../operations/queues/timed-steps.ts";
-import { admitModes } from "../operations/queues/timed-steps.ts";
+import { admitModes } from "../operations/rate-window.ts";
 import {
   type InvalidOperationReason,
   invalidOperationReasons,

@@ -6,7 +6,7 @@
  * (store/caches/eviction.ts). Below that level, these keys are ordinary.
  */
 import type { ByteRange } from "../base/bytes.ts";
-import { nameEnd } from "./queues/queue-keys.ts";
+import { nameEnd } from "./name-end.ts";
 
 export const cachesPrefix = "~boat-cache/";
 

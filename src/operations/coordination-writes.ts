@@ -5,9 +5,8 @@
 
 import type { Operation } from "./command.ts";
 import { stepsOf, writesOnly } from "./declarations.ts";
+import { isLockKey } from "./lock-keys.ts";
 import { isRunningKey } from "./queues/queue-keys.ts";
-
-const lockKey = /^(?:lock|elect|semaphore)\//;
 
 /**
  * Returns true if the operation involves locks, leases or running jobs. A lock cannot always be
@@ -22,7 +21,7 @@ export function isCoordination(operation: Operation): boolean {
     case "lease-revoke":
       return true;
     case "put":
-      return operation.expiry?.kind === "lease" || lockKey.test(operation.key);
+      return operation.expiry?.kind === "lease" || isLockKey(operation.key);
     case "txn":
       return stepsOf(operation).some(endsRun) || writesOnly(operation, isCoordination);
     default:

@@ -13,7 +13,8 @@ import {
   type Reply,
   type TxnOperation,
 } from "./command.ts";
-import { queueKeysOf, queueNameOf, queueOfTake, queuePrefixOf } from "./queues/queue-keys.ts";
+import { queueNameOf, queuePrefixOf } from "./queues/names-in-keys.ts";
+import { queueKeysOf, queueOfTake } from "./queues/queue-keys.ts";
 import { keysOfTimedStep } from "./queues/timed-steps.ts";
 
 type Kind = Operation["kind"];

@@ -201,14 +201,3 @@ export const windowCounterShare = 1 / 5;
 export const cacheShare = 3 / 4;
 
 export const rateLimitPrefix = "rate-limit/";
-export const lockPrefixes: readonly string[] = ["lock/", "elect/", "semaphore/"];
-
-/**
- * Returns true if the key belongs to a lock holder or waiter (client/locks/lock-queue.ts). All
- * releases use this key format.
- */
-export const isLockEntry = (key: string): boolean =>
-  isLockKey(key) && /^\/[0-9a-f]{12}$/.test(key.slice(-13));
-
-export const isLockKey = (key: string): boolean =>
-  lockPrefixes.some((prefix) => key.startsWith(prefix));

@@ -3,6 +3,7 @@
 import type { ByteRange } from "../base/bytes.ts";
 import { cachesPrefix } from "./cache-keys.ts";
 import { channelsPrefix } from "./channel-keys.ts";
+import { lockPrefixes } from "./lock-keys.ts";
 
 /**
  * `Caller.onBehalfOf` starts with this prefix if the caller is an etcd client
@@ -31,7 +32,7 @@ export type Grant = KeyInterval & {
  * prefix, followed by the name of the lock, queue or other object. This list is part of the
  * definition of feature level 2.
  */
-export const namePrefixes = ["lock/", "elect/", "semaphore/", "queue/", "rate-limit/"] as const;
+export const namePrefixes: readonly string[] = [...lockPrefixes, "queue/", "rate-limit/"];
 
 /** The prefixes that feature level 9 reserves, and adds to `namePrefixes`. */
 export const reservedPrefixes: readonly string[] = [cachesPrefix, channelsPrefix];

@@ -57,7 +57,8 @@ import { type IdentityOperation, identityToSexp } from "./identity.ts";
 import { leaseTagMax } from "./lease-tags.ts";
 import { expiryRange } from "./limits.ts";
 import { queueTopics, sweptStates } from "./queues/queue-operations.ts";
-import { admitModes, coalesceModes } from "./queues/timed-steps.ts";
+import { coalesceModes } from "./queues/timed-steps.ts";
+import { admitModes } from "./rate-window.ts";
 import type { UserChange } from "./user-commands.ts";
 
 /** Describes how to parse and format the value of one field. */

@@ -25,7 +25,8 @@ import {
 import { isTxnOperation, stepsOf } from "./declarations.ts";
 import { isValidMark, restoreMarkBytesMax, successorSchema } from "./identity.ts";
 import { expiryRange } from "./limits.ts";
-import { isGroupOfSchedule, queueKeysOf, queueNameOf, queueOfTake } from "./queues/queue-keys.ts";
+import { queueNameOf } from "./queues/names-in-keys.ts";
+import { isGroupOfSchedule, queueKeysOf, queueOfTake } from "./queues/queue-keys.ts";
 import type { QueueQuery, SweepStep } from "./queues/queue-operations.ts";
 import {
   arrivalBytesMax,

@@ -11,7 +11,7 @@ import { cacheCheckLevel } from "../operations/cache-check.ts";
 import { cachesPrefix } from "../operations/cache-keys.ts";
 import { noLease, type Reply } from "../operations/command.ts";
 import { decodePutKey, decodePutValue, type EncodedPut } from "../operations/plain-put.ts";
-import { queuesPrefix } from "../operations/queues/queue-keys.ts";
+import { queuesPrefix } from "../operations/queues/names-in-keys.ts";
 import { coversKeyBytes } from "../operations/rights.ts";
 import { itemBytes } from "../operations/sizes/size-rules.ts";
 import type { Actor } from "./access/access-table.ts";

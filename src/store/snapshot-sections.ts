@@ -122,7 +122,7 @@ import { identitySchema, noIdentity, type StoreIdentity } from "../operations/id
 import { withExpiry } from "../operations/key-timestamps.ts";
 import { withLeaseTag } from "../operations/lease-tags.ts";
 import { lineageSchema, noLineage } from "../operations/lineage.ts";
-import { queuesPrefix } from "../operations/queues/queue-keys.ts";
+import { queuesPrefix } from "../operations/queues/names-in-keys.ts";
 import { isValidTtl } from "../operations/validation.ts";
 import { array, oneOf, positive, struct, text } from "../protocol/schema.ts";
 import { deserializeAccess, encodeInBlocks, serializeAccess } from "./access/access-table.ts";

@@ -42,8 +42,8 @@ import {
   queueOfTake,
 } from "../operations/queues/queue-keys.ts";
 import { type QueueRules, queueRulesAt } from "../operations/queues/queue-rules.ts";
-import type { TimedReply, TimedStep } from "../operations/queues/timed-steps.ts";
-import { admit } from "../operations/rate-window.ts";
+import type { TimedReply } from "../operations/queues/timed-steps.ts";
+import { type AdmitStep, type AdmittedReply, admit } from "../operations/rate-window.ts";
 import { EntrySpace } from "./caches/entry-space.ts";
 import { evictForDeletion } from "./caches/eviction.ts";
 import { type KeyTable, nextVersion } from "./keys/key-table.ts";
@@ -526,8 +526,8 @@ function runPlainTake(leases: TransactionLeases, view: TransactionView, step: Ta
 function runAdmit(
   leases: TransactionLeases,
   view: TransactionView,
-  step: Extract<TimedStep, { kind: "admit" }>,
-): Extract<TimedReply, { kind: "admitted" }> {
+  step: AdmitStep,
+): AdmittedReply {
   const { key } = step;
   const stored = view.peek(key);
   const window = stored && { value: stored.value, elapsedMs: leases.elapsedMs(stored.lease) };

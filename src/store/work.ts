@@ -12,7 +12,8 @@ import type {
   ReadOperation,
   StoreCommand,
 } from "../operations/command.ts";
-import { queueOfTake, queuePrefixOf, queuesPrefix } from "../operations/queues/queue-keys.ts";
+import { queuePrefixOf, queuesPrefix } from "../operations/queues/names-in-keys.ts";
+import { queueOfTake } from "../operations/queues/queue-keys.ts";
 import type { QueueQuery } from "../operations/queues/queue-operations.ts";
 import { countInRange } from "./keys/count.ts";
 import { measuredKeysMax } from "./keys/prefix-sizes.ts";

@@ -5,9 +5,10 @@
 import { expect, test } from "bun:test";
 import { emptyBytes } from "../../src/base/bytes.ts";
 import { noIndex } from "../../src/base/ids.ts";
-import { enqueueOperation, waiterKey } from "../../src/client/locks/lock-queue.ts";
+import { enqueueOperation } from "../../src/client/locks/lock-queue.ts";
 import { diagnoseCluster } from "../../src/diagnostics/diagnosis.ts";
 import { type Operation, putOperation } from "../../src/operations/command.ts";
+import { waiterKey } from "../../src/operations/lock-keys.ts";
 import { SimCluster } from "../../src/simulator/cluster.ts";
 import { type SimServer, storeOf } from "../../src/simulator/server.ts";
 import { sampled } from "../support/harness/sweep.ts";

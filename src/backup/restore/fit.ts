@@ -6,7 +6,7 @@ import { type KeyVersion, type LeaseId, noLease } from "../../operations/command
 import { isWindowKey } from "../../operations/counter-keys.ts";
 import { reserveBytesOf } from "../../operations/limits.ts";
 import { droppableBytesOf } from "../../operations/queues/droppable-parts.ts";
-import { queueNameOf } from "../../operations/queues/queue-keys.ts";
+import { queueNameOf } from "../../operations/queues/names-in-keys.ts";
 import { type QueueRules, queueRulesAt } from "../../operations/queues/queue-rules.ts";
 import { droppableCharge, IndexGrowth } from "../../operations/sizes/index-charges.ts";
 import {

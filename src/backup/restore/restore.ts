@@ -31,7 +31,7 @@ import { floorLevel, latestLevel } from "../../machine/feature-level.ts";
 import { cachesPrefix, isCacheKey } from "../../operations/cache-keys.ts";
 import { type KeyVersion, type LeaseId, listAllKeys, noLease } from "../../operations/command.ts";
 import type { StoreIdentity } from "../../operations/identity.ts";
-import { isTurnKey, queuesPrefix } from "../../operations/queues/queue-keys.ts";
+import { queuesPrefix } from "../../operations/queues/names-in-keys.ts";
 import { chooseSuccessor } from "../../operations/revision-jump.ts";
 import { keyInterval } from "../../operations/rights.ts";
 import { systemRandom } from "../../platform/system.ts";
@@ -40,8 +40,9 @@ import { Batches } from "../batches.ts";
 import { Destination, type DestinationOptions } from "../destination.ts";
 import { compareKeys, type Difference, type Page } from "../difference.ts";
 import { savedLeaseOf } from "../export-format.ts";
+import { isQueueKey, isTurnKey } from "../job-keys.ts";
 import { type KeyCopy, KeyExamples, UnknownTtls } from "../key-copy.ts";
-import { isQueueKey, type KeyChange, LiveKeys } from "../live-keys.ts";
+import { type KeyChange, LiveKeys } from "../live-keys.ts";
 import {
   isSelected,
   isUnreadable,

@@ -9,6 +9,7 @@
  * Revisions only increase, so no waiter can overtake another. The first waiter stays first for as
  * long as its key exists, and fencing tokens increase from one holder to the next.
  */
+
 import { encodeUtf8, toBinaryString } from "../../base/bytes.ts";
 import type { Revision } from "../../base/ids.ts";
 import {
@@ -18,6 +19,7 @@ import {
   type Operation,
   putOperation,
 } from "../../operations/command.ts";
+import { isWaiterKey, type LockName, lockPrefixOf } from "../../operations/lock-keys.ts";
 
 export const lockTiming = {
   /**
@@ -44,39 +46,13 @@ export const lockTiming = {
   requestTimeoutMs: 5_000,
 } as const;
 
-/**
- * Identifies a lock, election or semaphore. All three work the same way, under different key
- * prefixes.
- */
-export type LockName = {
-  readonly kind: "lock" | "elect" | "semaphore";
-  readonly name: string;
-};
-
 /** Formats a lock's name for messages, for example `lock "a"` or `leadership of "a"`. */
 export const formatLockName = ({ kind, name }: LockName): string =>
   `${kind === "elect" ? "leadership of" : kind} ${JSON.stringify(name)}`;
 
 /** Returns the key prefix shared by all entries in a lock's queue. */
-export const queuePrefix = ({ kind, name }: LockName): string =>
-  toBinaryString(encodeUtf8(`${kind}/${name}/`));
-
-const nonceDigits = 12;
-
-const noncePattern = new RegExp(`^[0-9a-f]{${nonceDigits}}$`);
-
-export const nonceMax = 16 ** nonceDigits;
-
-/** Returns the key of a queue entry. `nonce` must be a new random number for each entry. */
-export const waiterKey = (prefix: string, nonce: number): string =>
-  prefix + nonce.toString(16).padStart(nonceDigits, "0");
-
-/**
- * Returns whether `key` is an entry in the queue at `prefix`. Checking the prefix is not enough,
- * because lock names can be nested: the entries under `lock/a/b/` also start with `lock/a/`.
- */
-export const isWaiterKey = (prefix: string, key: string): boolean =>
-  key.startsWith(prefix) && noncePattern.test(key.slice(prefix.length));
+export const queuePrefix = (lock: LockName): string =>
+  toBinaryString(encodeUtf8(lockPrefixOf(lock)));
 
 export const enqueueOperation = (options: {
   readonly key: string;

@@ -7,7 +7,7 @@ import { cacheLevel } from "../../machine/feature-level.ts";
 import { cachePrefixOf } from "../../operations/cache-keys.ts";
 import { type PutCondition, putOperation, storeLimits } from "../../operations/command.ts";
 import { cacheShare } from "../../operations/limits.ts";
-import { nameEnd } from "../../operations/queues/queue-keys.ts";
+import { nameEnd } from "../../operations/name-end.ts";
 import { untilAborted } from "../abort.ts";
 import {
   type Argument,

@@ -11,8 +11,9 @@
  * - Failed and completed jobs do not change, so the store's sweep only needs a revision, and a
  *   time if the selector has an age.
  */
+
+import { formatGroup } from "../../operations/queues/names-in-keys.ts";
 import {
-  formatGroup,
   parseRunning,
   parseWaiting,
   readyPrefix,

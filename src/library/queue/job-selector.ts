@@ -3,7 +3,7 @@
  * ignored: it is either applied or rejected.
  */
 import { describeValue } from "../../base/describe-value.ts";
-import { formatGroup } from "../../operations/queues/queue-keys.ts";
+import { formatGroup } from "../../operations/queues/names-in-keys.ts";
 import { checkArgument, checkDelay, checkFields, fieldError } from "../arguments.ts";
 import { encodeKey } from "../entry.ts";
 import type { JobState } from "./job-types.ts";

@@ -6,6 +6,7 @@
 import { encodeUtf8 } from "../../base/bytes.ts";
 import { describeValue } from "../../base/describe-value.ts";
 import { storeLimits } from "../../operations/command.ts";
+import { nameEnd } from "../../operations/name-end.ts";
 import {
   groupOf,
   RecordFields,
@@ -13,13 +14,8 @@ import {
   rankOf,
   successorMark,
 } from "../../operations/queues/job-record.ts";
-import {
-  formatGroup,
-  groupOfSchedule,
-  nameEnd,
-  queueKeysOf,
-  waitingPrefix,
-} from "../../operations/queues/queue-keys.ts";
+import { formatGroup } from "../../operations/queues/names-in-keys.ts";
+import { groupOfSchedule, queueKeysOf, waitingPrefix } from "../../operations/queues/queue-keys.ts";
 import {
   type CoalesceMode,
   formatHex,

@@ -5,7 +5,7 @@
  */
 
 import { storeLimits } from "../../operations/limits.ts";
-import { formatGroup } from "../../operations/queues/queue-keys.ts";
+import { formatGroup } from "../../operations/queues/names-in-keys.ts";
 import { checkDelay, checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions, limitsIn } from "../calls.ts";
 import type { Entry } from "../entry.ts";

@@ -3,12 +3,8 @@
  * `Queue` and the `client queue` command.
  */
 
-import {
-  keyAfterQueue,
-  parseQueueKey,
-  prefixOfRank,
-  queuesPrefix,
-} from "../../operations/queues/queue-keys.ts";
+import { keyAfterQueue, queuesPrefix } from "../../operations/queues/names-in-keys.ts";
+import { parseQueueKey, prefixOfRank } from "../../operations/queues/queue-keys.ts";
 import { decodeLimits } from "../../operations/queues/queue-limits.ts";
 import type { GroupsReply } from "../../operations/queues/queue-operations.ts";
 import {

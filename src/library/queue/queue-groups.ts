@@ -7,11 +7,10 @@ import { withFlags } from "../../base/data-flag.ts";
 import { formatJson, toSafeMessage } from "../../base/safe-message.ts";
 import { storeLimits } from "../../operations/limits.ts";
 import { jobBytes, noGroup, parseIndexedKey } from "../../operations/queues/indexed-keys.ts";
+import { parseGroup, queuesPrefix } from "../../operations/queues/names-in-keys.ts";
 import {
   isGroupOfSchedule,
-  parseGroup,
   type QueueKeyKind,
-  queuesPrefix,
   timeOfStamp,
 } from "../../operations/queues/queue-keys.ts";
 import { decodeLimits } from "../../operations/queues/queue-limits.ts";

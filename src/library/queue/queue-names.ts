@@ -1,10 +1,7 @@
 /** Lists queue names at a bounded cost, for the web UI, the metrics and the CLI. */
-import {
-  keyAfterQueue,
-  parseQueueKey,
-  queueKeysOf,
-  queuesPrefix,
-} from "../../operations/queues/queue-keys.ts";
+
+import { keyAfterQueue, queuesPrefix } from "../../operations/queues/names-in-keys.ts";
+import { parseQueueKey, queueKeysOf } from "../../operations/queues/queue-keys.ts";
 import type { CallOptions } from "../calls.ts";
 import type { KeyCalls } from "../key-calls.ts";
 

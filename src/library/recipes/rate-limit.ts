@@ -3,7 +3,7 @@
  * `rate-limit/NAME`, which expires once its windows are empty.
  */
 
-import type { AdmitMode } from "../../operations/queues/timed-steps.ts";
+import type { AdmitMode } from "../../operations/rate-window.ts";
 import { argumentError, checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions, limitsIn } from "../calls.ts";
 import { checkedKey } from "../entry.ts";

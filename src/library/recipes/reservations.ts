@@ -11,6 +11,7 @@
  *     lock/FOLDER:transacts/000000000000    reserves all keys directly in FOLDER
  */
 
+import { lockPrefixOf, waiterKey } from "../../operations/lock-keys.ts";
 import type { CallOptions } from "../calls.ts";
 import { BoatError } from "../errors.ts";
 import { type Host, sleep } from "../host/host.ts";
@@ -44,7 +45,7 @@ export type Reservable = { readonly key: string; readonly name: string };
 const folderOf = (key: string): string => key.slice(0, key.lastIndexOf("/") + 1);
 
 const reservable = (name: string, kind: "/:transact" | ":transacts"): Reservable => ({
-  key: `lock/${name}${kind}/000000000000`,
+  key: waiterKey(lockPrefixOf({ kind: "lock", name: name + kind }), 0),
   name,
 });
 

@@ -1,15 +1,14 @@
 /** Reads from a queue's key and its value what the in-memory metadata needs to know about them. */
 import { type ByteRange, viewOf } from "../../base/bytes.ts";
+import { nameEnd } from "../name-end.ts";
 import { finishedAtOf, isCompletedRange, isSuccessorRecord, RecordFields } from "./job-record.ts";
+import { formatGroup, queuesPrefix } from "./names-in-keys.ts";
 import {
-  formatGroup,
   isGroupOfSchedule,
-  nameEnd,
   parseRanked,
   parseRunning,
   type QueueKeyKind,
   queueKeysOf,
-  queuesPrefix,
   timedNameKey,
 } from "./queue-keys.ts";
 

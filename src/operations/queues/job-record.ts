@@ -14,7 +14,8 @@ import {
   sliceForReading,
   toBinaryString,
 } from "../../base/bytes.ts";
-import { formatGroup, groupOfSchedule } from "./queue-keys.ts";
+import { formatGroup } from "./names-in-keys.ts";
+import { groupOfSchedule } from "./queue-keys.ts";
 import { plainRank } from "./timed-steps.ts";
 
 /**

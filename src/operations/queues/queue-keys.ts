@@ -70,6 +70,8 @@
  * ```
  */
 
+import { nameEnd } from "../name-end.ts";
+import { formatGroup, queueNameOf, queuePrefixOf, queuesPrefix } from "./names-in-keys.ts";
 import {
   digits,
   formatDue,
@@ -80,12 +82,6 @@ import {
   rankedLater,
   rankedReady,
 } from "./timed-steps.ts";
-
-export const queuesPrefix = "queue/";
-export const nameEnd = "/:";
-
-/** Returns the prefix that all of a queue's keys share. */
-export const queuePrefixOf = (name: string): string => queuesPrefix + name + nameEnd;
 
 /**
  * The path of each kind of queue key, relative to `queue/NAME/:`. A path that ends with "/" is a
@@ -151,12 +147,6 @@ export function queueKeysOf(name: string): QueueKeys {
   return lastKeys;
 }
 
-/**
- * Returns the exclusive upper bound of a queue's keys. It ends in ";", the character after the ":"
- * in `nameEnd`.
- */
-export const keyAfterQueue = (name: string): string => `${queuesPrefix}${name}/;`;
-
 // Finding the queue that a key belongs to
 
 /**
@@ -172,15 +162,6 @@ const pathsByInitial = Array.from({ length: 128 }, (_, code) =>
 );
 
 export type QueueKey = { readonly queue: string; readonly kind: QueueKeyKind };
-
-/**
- * Returns the name of the queue that a key or prefix belongs to, or undefined if it is outside all
- * queues.
- */
-export function queueNameOf(key: string): string | undefined {
-  const end = key.startsWith(queuesPrefix) ? key.indexOf(nameEnd, queuesPrefix.length + 1) : -1;
-  return end < 0 ? undefined : key.slice(queuesPrefix.length, end);
-}
 
 /**
  * Returns the name of the queue from which a "take" step claims jobs. Returns undefined unless the
@@ -240,17 +221,6 @@ export function isTurnKey(key: string): boolean {
 }
 
 const scheduleMark = "%schedule:";
-
-/**
- * Escapes a user-supplied group name for use as the GROUP part of a key. The result never contains
- * "~".
- */
-export const formatGroup = (name: string): string =>
-  name.replaceAll("%", "%25").replaceAll("~", "%7e");
-
-/** The inverse of `formatGroup`. */
-export const parseGroup = (group: string): string =>
-  group.replaceAll("%7e", "~").replaceAll("%25", "%");
 
 /**
  * Returns the GROUP key part for a schedule whose runs must not overlap. It cannot collide with a

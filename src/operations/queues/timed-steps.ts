@@ -11,6 +11,7 @@ import { unreachable } from "../../base/assert.ts";
 import { toBinaryString } from "../../base/bytes.ts";
 import type { Revision } from "../../base/ids.ts";
 import { idLimits } from "../../base/ids.ts";
+import type { AdmitStep, AdmittedReply } from "../rate-window.ts";
 
 /**
  * Selects the clock that measures the due times of the keys that a step creates (feature level 3).
@@ -119,31 +120,7 @@ export type TimedStep =
        */
       readonly needsLevel6?: true | undefined;
     }
-  /**
-   * Checks a request against a rate limit (rate-window.ts). The step records `cost` in the rate
-   * limit's key, provided that the total cost over the last `windowMs` stays within `limit`.
-   */
-  | {
-      readonly kind: "admit";
-      readonly key: string;
-      readonly limit: number;
-      readonly windowMs: number;
-      readonly cost: number;
-      /**
-       * Selects whether the step records the cost, only checks it against the limit, or refunds it
-       * (see `admitModes`). If this field is set, the reply includes `resetMs`. Requires feature
-       * level 3.
-       */
-      readonly mode?: AdmitMode | undefined;
-    };
-
-/**
- * The modes of an "admit" step, which enforces a rate limit. "count" records the request's cost,
- * "look" only checks whether the cost fits within the limit, and "refund" subtracts the cost from
- * the most recently admitted requests.
- */
-export const admitModes = ["count", "look", "refund"] as const;
-export type AdmitMode = (typeof admitModes)[number];
+  | AdmitStep;
 
 /**
  * The reason why due jobs are not starting. "running" means that the queue or the jobs' groups have
@@ -169,16 +146,7 @@ export type TimedReply =
        */
       readonly rateRoom?: number | undefined;
     }
-  /**
-   * The result of an "admit" step. `retryAfterMs` is 0 if the cost was admitted. `resetMs` is the
-   * time until the window is empty.
-   */
-  | {
-      readonly kind: "admitted";
-      readonly remaining: number;
-      readonly retryAfterMs: number;
-      readonly resetMs?: number | undefined;
-    };
+  | AdmittedReply;
 
 export const isTimedStep = (step: { readonly kind: string }): step is TimedStep =>
   step.kind === "schedule" || step.kind === "take" || step.kind === "admit";
@@ -243,7 +211,7 @@ export const rankedReady = "ready/";
  */
 export const pauseMark = "!paused";
 
-const clockKeys = ({ clock, time }: Exclude<TimedStep, { kind: "admit" }>): string[] =>
+const clockKeys = ({ clock, time }: Exclude<TimedStep, AdmitStep>): string[] =>
   clock === "" && time !== undefined ? [] : [clock];
 
 /** Returns the `queue/NAME/:` part of a prefix, which all of the queue's keys start with. */

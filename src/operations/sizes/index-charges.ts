@@ -17,7 +17,8 @@ import {
   parseIndexedKey,
   type QueuedKey,
 } from "../queues/indexed-keys.ts";
-import { queueKindOf, queuePrefixOf } from "../queues/queue-keys.ts";
+import { queuePrefixOf } from "../queues/names-in-keys.ts";
+import { queueKindOf } from "../queues/queue-keys.ts";
 import { digits } from "../queues/timed-steps.ts";
 
 /**

@@ -1,4 +1,5 @@
 /** The "Locks and leases" view, which shows lock holders, waiters and lease expiry times. */
+
 import { useState } from "preact/hooks";
 import { toBinaryString } from "../../base/bytes.ts";
 import type { Revision } from "../../base/ids.ts";
@@ -9,6 +10,7 @@ import {
   noLease,
   readRevisionOperation,
 } from "../../operations/command.ts";
+import { prefixOfKind } from "../../operations/lock-keys.ts";
 import { askForConfirmation } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, formatSpan, toKey } from "../format.ts";
@@ -34,19 +36,19 @@ import { canWrite, deleteVersion, liveCluster, send } from "./store.ts";
 
 const kinds = [
   {
-    prefix: "lock/",
+    id: "lock",
     title: "Locks",
     empty: "No locks are held.",
     example: () => `${exampleLine("rusty-boat client lock deploy")} -- sleep 60`,
   },
   {
-    prefix: "elect/",
+    id: "elect",
     title: "Elections",
     empty: "There are no elections.",
     example: () => 'boat.elect("scheduler", "host-1", work)',
   },
   {
-    prefix: "semaphore/",
+    id: "semaphore",
     title: "Semaphores",
     empty: "No semaphores are in use.",
     example: () => 'boat.semaphore("uploads", 3, work)',
@@ -76,7 +78,7 @@ export function LocksView() {
       <Scope />
       <div class="stack">
         {kinds.map((kind) => (
-          <Locks key={kind.prefix} kind={kind} find={find} />
+          <Locks key={kind.id} kind={kind} find={find} />
         ))}
       </div>
       <div class="stack">
@@ -90,7 +92,8 @@ function Locks({ kind, find }: { readonly kind: Kind; readonly find: string }) {
   const [paging, setPaging] = usePaging(find);
   const [entriesMax, setEntriesMax] = useState<number>(lockLimits.shownEntriesMax);
   const loaded = useLoaded(
-    (read) => readLocks(read, { prefix: kind.prefix + find, from: paging.from }, entriesMax),
+    (read) =>
+      readLocks(read, { prefix: prefixOfKind(kind.id) + find, from: paging.from }, entriesMax),
     [find, paging.from, entriesMax],
   );
   const { value: page } = loaded;
@@ -120,7 +123,7 @@ function Locks({ kind, find }: { readonly kind: Kind; readonly find: string }) {
           onMore={() => setEntriesMax(4 * entriesMax)}
         />
       ))}
-      {kind.prefix === "semaphore/" && page !== null && page.locks.length > 0 ? (
+      {kind.id === "semaphore" && page !== null && page.locks.length > 0 ? (
         <p class="note">
           The first entries hold the semaphore. Only the applications know how many.
         </p>
@@ -129,10 +132,10 @@ function Locks({ kind, find }: { readonly kind: Kind; readonly find: string }) {
   );
 }
 
-function describeEntry({ prefix }: Kind, position: number, token: number): string {
-  if (prefix === "semaphore/") return `position ${position + 1}, token ${token}`;
+function describeEntry({ id }: Kind, position: number, token: number): string {
+  if (id === "semaphore") return `position ${position + 1}, token ${token}`;
   if (position > 0) return `waiting, position ${position}`;
-  return `${prefix === "lock/" ? "holds it" : "leads"} with token ${token}`;
+  return `${id === "lock" ? "holds it" : "leads"} with token ${token}`;
 }
 
 function Lock(props: {
@@ -142,9 +145,9 @@ function Lock(props: {
 }) {
   const { kind, lock, onMore } = props;
   // Only the applications know how many entries hold a semaphore.
-  const hasSeveralHolders = kind.prefix === "semaphore/";
+  const hasSeveralHolders = kind.id === "semaphore";
   const { entries, length, isComplete } = lock;
-  const name = lock.name.slice(kind.prefix.length);
+  const name = lock.name.slice(prefixOfKind(kind.id).length);
   const { isBusy, run } = useAction();
   const release = async (key: string, revision: Revision): Promise<void> => {
     const title = (

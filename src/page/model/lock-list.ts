@@ -3,8 +3,8 @@
  * client/locks/lock-queue.ts).
  */
 import { nextRevision } from "../../base/ids.ts";
-import { isWaiterKey } from "../../client/locks/lock-queue.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../../operations/command.ts";
+import { isWaiterKey } from "../../operations/lock-keys.ts";
 import { endOfFolder } from "./folders.ts";
 import { countKeys, expectReply, listPage, type Read } from "./reader.ts";
 

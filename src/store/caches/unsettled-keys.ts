@@ -13,7 +13,7 @@ import {
 } from "../../base/ids.ts";
 import { isInRange, type KeyRange, type Operation } from "../../operations/command.ts";
 import { keysComparedBy, keysReadBy, stepsOf, targetsOf } from "../../operations/declarations.ts";
-import { queueNameOf, queuePrefixOf } from "../../operations/queues/queue-keys.ts";
+import { queueNameOf, queuePrefixOf } from "../../operations/queues/names-in-keys.ts";
 import type { KeyTable } from "../keys/key-table.ts";
 
 type Keys = readonly (string | KeyRange)[];

@@ -15,7 +15,8 @@ import {
   type TopUser,
 } from "../../machine/shared-limits.ts";
 import { rateLimitPrefix, rateLimitShares } from "../../operations/limits.ts";
-import { parseGroup, queueKeysOf, queuesPrefix } from "../../operations/queues/queue-keys.ts";
+import { parseGroup, queuesPrefix } from "../../operations/queues/names-in-keys.ts";
+import { queueKeysOf } from "../../operations/queues/queue-keys.ts";
 import { decodeLimits } from "../../operations/queues/queue-limits.ts";
 import { totalBytes } from "../../operations/queues/queue-operations.ts";
 import { explainUsage } from "../../operations/queues/queue-usage.ts";

@@ -6,12 +6,12 @@
  */
 
 import { type LeaseId, noLease } from "../../operations/command.ts";
-import { isLockKey } from "../../operations/limits.ts";
+import { isLockKey } from "../../operations/lock-keys.ts";
+import { queuesPrefix } from "../../operations/queues/names-in-keys.ts";
 import {
   parseQueueKey,
   type QueueKeyKind,
   queueKeysOf,
-  queuesPrefix,
 } from "../../operations/queues/queue-keys.ts";
 import { isControlKey, jobStateOfKey, queueRulesAt } from "../../operations/queues/queue-rules.ts";
 import { itemBytes } from "../../operations/sizes/size-rules.ts";

@@ -9,7 +9,7 @@ import {
   type Operation,
   type Reply,
 } from "../../operations/command.ts";
-import { isLockKey } from "../../operations/limits.ts";
+import { isLockKey } from "../../operations/lock-keys.ts";
 import { sizeRulesAt } from "../../operations/sizes/size-rules.ts";
 import { refuseEntry } from "../caches/eviction.ts";
 import { deleteKeys, type Keyspace } from "../keys/keyspace.ts";

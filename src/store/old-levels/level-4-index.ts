@@ -14,6 +14,7 @@
  */
 import { emptyBytes, fromBinaryString, toBinaryString } from "../../base/bytes.ts";
 import { noLease } from "../../operations/command.ts";
+import { queueNameOf } from "../../operations/queues/names-in-keys.ts";
 import {
   formatTurn,
   type GroupTurn,
@@ -25,7 +26,6 @@ import {
   positionOfRunning,
   type QueueKeys,
   queueKeysOf,
-  queueNameOf,
   readyPrefix,
 } from "../../operations/queues/queue-keys.ts";
 import { decodeLimits, type QueueLimits } from "../../operations/queues/queue-limits.ts";

@@ -11,7 +11,8 @@
 import { fromBinaryString } from "../../base/bytes.ts";
 import { noLease } from "../../operations/command.ts";
 import { RecordFields } from "../../operations/queues/job-record.ts";
-import { parseWaiting, queueKeysOf, queueNameOf } from "../../operations/queues/queue-keys.ts";
+import { queueNameOf } from "../../operations/queues/names-in-keys.ts";
+import { parseWaiting, queueKeysOf } from "../../operations/queues/queue-keys.ts";
 import type { TimedReply } from "../../operations/queues/timed-steps.ts";
 import { applyScheduleStep, type Schedule } from "../schedule.ts";
 import type { StoreClock } from "../time/clock.ts";

@@ -10,7 +10,8 @@ import {
   randomIdPattern,
   readPlacement,
 } from "../../operations/queues/job-record.ts";
-import { queueKeysOf, queuePrefixOf } from "../../operations/queues/queue-keys.ts";
+import { queuePrefixOf } from "../../operations/queues/names-in-keys.ts";
+import { queueKeysOf } from "../../operations/queues/queue-keys.ts";
 import { groupBytesMax } from "../../operations/queues/timed-steps.ts";
 import { OrderedKeys } from "../keys/ordered-keys.ts";
 

@@ -5,12 +5,11 @@
 
 import { addedJobBytes } from "../../operations/queues/indexed-keys.ts";
 import { RecordFields } from "../../operations/queues/job-record.ts";
+import { queueNameOf, queuePrefixOf } from "../../operations/queues/names-in-keys.ts";
 import {
   isGroupOfSchedule,
   isRunningKey,
   queueKeysOf,
-  queueNameOf,
-  queuePrefixOf,
 } from "../../operations/queues/queue-keys.ts";
 import { decodeLimits, type QueueLimits } from "../../operations/queues/queue-limits.ts";
 import type { TimedStep } from "../../operations/queues/timed-steps.ts";

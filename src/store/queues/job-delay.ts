@@ -1,9 +1,10 @@
 /** Reads a queue's clocks, and tells how long a job is still delayed. */
+
+import { queueNameOf } from "../../operations/queues/names-in-keys.ts";
 import {
   parseWaiting,
   type QueueKeys,
   queueKeysOf,
-  queueNameOf,
   timeOfStamp,
 } from "../../operations/queues/queue-keys.ts";
 import { readClock } from "../../operations/queues/timed-steps.ts";

@@ -4,12 +4,8 @@ import { ownSlice } from "../../base/bytes.ts";
 import type { Millis } from "../../base/ids.ts";
 import type { KeyVersion, Reply } from "../../operations/command.ts";
 import { noGroup } from "../../operations/queues/indexed-keys.ts";
-import {
-  isGroupOfSchedule,
-  queueKeysOf,
-  queueNameOf,
-  queuePrefixOf,
-} from "../../operations/queues/queue-keys.ts";
+import { queueNameOf, queuePrefixOf } from "../../operations/queues/names-in-keys.ts";
+import { isGroupOfSchedule, queueKeysOf } from "../../operations/queues/queue-keys.ts";
 import { decodeLimits } from "../../operations/queues/queue-limits.ts";
 import {
   type GroupCounts,

@@ -5,7 +5,8 @@
  */
 import { type ByteRange, ownString, viewOf } from "../../base/bytes.ts";
 import { RecordFields, startsLikeNewJob } from "../../operations/queues/job-record.ts";
-import { type QueueKeyKind, queueNameOf } from "../../operations/queues/queue-keys.ts";
+import { queueNameOf } from "../../operations/queues/names-in-keys.ts";
+import type { QueueKeyKind } from "../../operations/queues/queue-keys.ts";
 import type { QueueQuery, SuspectsReply } from "../../operations/queues/queue-operations.ts";
 import type { KeyTable } from "../keys/key-table.ts";
 

@@ -12,6 +12,7 @@ import {
   isCompletedRecord,
   RecordFields,
 } from "../../operations/queues/job-record.ts";
+import { queueNameOf } from "../../operations/queues/names-in-keys.ts";
 import {
   isGroupOfSchedule,
   isLaterKey,
@@ -19,7 +20,6 @@ import {
   parseWaiting,
   type QueueKeys,
   queueKeysOf,
-  queueNameOf,
   timeOfStamp,
 } from "../../operations/queues/queue-keys.ts";
 import { decodeLimits } from "../../operations/queues/queue-limits.ts";

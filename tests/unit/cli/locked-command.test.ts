@@ -10,9 +10,10 @@ import {
   LockedCommand,
   type LockedCommandResult,
 } from "../../../src/cli/commands/client/locked-command.ts";
-import { queuePrefix, waiterKey } from "../../../src/client/locks/lock-queue.ts";
+import { queuePrefix } from "../../../src/client/locks/lock-queue.ts";
 import type { RequestResult } from "../../../src/client/request.ts";
 import type { KeyVersion, Operation } from "../../../src/operations/command.ts";
+import { waiterKey } from "../../../src/operations/lock-keys.ts";
 import type { ForwardedSignal, ProcessExit } from "../../../src/platform/child-process.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import {

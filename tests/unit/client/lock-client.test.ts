@@ -4,13 +4,9 @@ import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { millis, noDeadline, revision as toRevision } from "../../../src/base/ids.ts";
 import { LockClient } from "../../../src/client/locks/lock-client.ts";
 import { LockHolder } from "../../../src/client/locks/lock-holder.ts";
-import {
-  isWaiterKey,
-  lockTiming,
-  queuePrefix,
-  waiterKey,
-} from "../../../src/client/locks/lock-queue.ts";
+import { lockTiming, queuePrefix } from "../../../src/client/locks/lock-queue.ts";
 import type { RequestResult } from "../../../src/client/request.ts";
+import { isWaiterKey, waiterKey } from "../../../src/operations/lock-keys.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import {
   committed,

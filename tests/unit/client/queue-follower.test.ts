@@ -3,8 +3,9 @@
  * watches are needed, and how failures are handled.
  */
 import { describe, expect, test } from "bun:test";
-import { lockTiming, waiterKey } from "../../../src/client/locks/lock-queue.ts";
+import { lockTiming } from "../../../src/client/locks/lock-queue.ts";
 import type { KeyVersion } from "../../../src/operations/command.ts";
+import { waiterKey } from "../../../src/operations/lock-keys.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import { listed, PlayedCluster, rejected } from "../../support/harness/played-cluster.ts";
 

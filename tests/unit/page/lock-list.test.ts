@@ -1,6 +1,6 @@
 /** Tests how the web UI finds the holder of each lock. */
 import { expect, test } from "bun:test";
-import { waiterKey } from "../../../src/client/locks/lock-queue.ts";
+import { waiterKey } from "../../../src/operations/lock-keys.ts";
 import { readLocks } from "../../../src/page/model/lock-list.ts";
 import { storeWith } from "./fake-reader.ts";
 

@@ -10,7 +10,7 @@ import { queuePrefix } from "../../../src/client/locks/lock-queue.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { putOperation } from "../../../src/operations/command.ts";
 import { decodeCommand, encodeCommand } from "../../../src/operations/encoding.ts";
-import { queuesPrefix } from "../../../src/operations/queues/queue-keys.ts";
+import { queuesPrefix } from "../../../src/operations/queues/names-in-keys.ts";
 import {
   covers,
   coversKeyBytes,

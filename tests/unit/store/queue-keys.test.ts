@@ -3,8 +3,8 @@
  * persistent and must not change.
  */
 import { expect, test } from "bun:test";
+import { formatGroup } from "../../../src/operations/queues/names-in-keys.ts";
 import {
-  formatGroup,
   groupOfSchedule,
   isGroupOfSchedule,
   isRunningKey,

@@ -4,9 +4,9 @@
  */
 import { expect, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
-import { waiterKey } from "../../../src/client/locks/lock-queue.ts";
 import type { Operation, TxnOperation } from "../../../src/operations/command.ts";
 import { levelOfOperation } from "../../../src/operations/levels.ts";
+import { waiterKey } from "../../../src/operations/lock-keys.ts";
 import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { Slices } from "../../../src/store/keys/slices.ts";
 import { fc } from "../../support/harness/properties.ts";

@@ -4,7 +4,8 @@ import { emptyBytes } from "../../../src/base/bytes.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { listAllKeys, putOperation } from "../../../src/operations/command.ts";
 import { encodeCommand } from "../../../src/operations/encoding.ts";
-import { queueKeysOf, queuePrefixOf } from "../../../src/operations/queues/queue-keys.ts";
+import { queuePrefixOf } from "../../../src/operations/queues/names-in-keys.ts";
+import { queueKeysOf } from "../../../src/operations/queues/queue-keys.ts";
 import { workLimits } from "../../../src/replica/admission/limits.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
 

@@ -2,9 +2,10 @@
  * Formats the text output of `ls`. Piped output has one line per key. On a terminal, the lines also
  * show TTLs, and the keys of each queue are collapsed into a single line.
  */
+
 import { formatRoughly } from "../../../base/duration.ts";
 import { type KeyMetadata, type KeyVersion, noLease } from "../../../operations/command.ts";
-import { queueKeysOf, queueNameOf } from "../../../operations/queues/queue-keys.ts";
+import { queueNameOf, queuePrefixOf } from "../../../operations/queues/names-in-keys.ts";
 import { formatKey, formatValue, pluralize } from "../../output/format-values.ts";
 import type { Colors, Output } from "../../output/output.ts";
 
@@ -63,7 +64,7 @@ export class KeyLines {
     const { name, keys } = this.#queue;
     this.#queue = null;
     const note = this.#note(`${pluralize(keys, "key")} of a queue; see client queue`);
-    return [formatKey(queueKeysOf(name).all) + note];
+    return [formatKey(queuePrefixOf(name)) + note];
   }
 
   #note(text: string): string {

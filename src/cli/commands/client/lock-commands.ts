@@ -5,8 +5,9 @@
 
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import type { OperatorError } from "../../../base/error.ts";
-import { type LockName, queuePrefix, waiterKey } from "../../../client/locks/lock-queue.ts";
+import { queuePrefix } from "../../../client/locks/lock-queue.ts";
 import { storeLimits } from "../../../operations/command.ts";
+import { type LockName, waiterKey } from "../../../operations/lock-keys.ts";
 import { processName } from "../../../platform/system.ts";
 import {
   argument,

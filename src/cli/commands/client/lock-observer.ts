@@ -1,11 +1,8 @@
 /** `client elect --observe`: prints an election's current leader and every leadership change. */
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { nextRevision } from "../../../base/ids.ts";
-import {
-  formatLockName,
-  type LeaderChange,
-  type LockName,
-} from "../../../client/locks/lock-queue.ts";
+import { formatLockName, type LeaderChange } from "../../../client/locks/lock-queue.ts";
+import type { LockName } from "../../../operations/lock-keys.ts";
 import type { Output } from "../../output/output.ts";
 import { type OperationScope, throwIfInterrupted } from "./context.ts";
 import { formatOwner, queueEntryJson, readLockQueue } from "./lock-show.ts";

@@ -6,13 +6,9 @@ import { keyJson } from "../../../base/bytes.ts";
 import { formatDuration } from "../../../base/duration.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import type { HeldLock } from "../../../client/locks/lock-holder.ts";
-import {
-  enqueueOperation,
-  formatLockName,
-  type LockName,
-  queuePrefix,
-} from "../../../client/locks/lock-queue.ts";
+import { enqueueOperation, formatLockName, queuePrefix } from "../../../client/locks/lock-queue.ts";
 import { formatNodeReports, type RequestResult } from "../../../client/request.ts";
+import type { LockName } from "../../../operations/lock-keys.ts";
 import {
   type ChildProcess,
   type ChildProcessSignal,

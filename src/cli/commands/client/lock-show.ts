@@ -8,7 +8,6 @@ import type { CommandOptions, SuggestedCommand } from "../../../base/command-lin
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import {
   formatLockName,
-  type LockName,
   LockQueue,
   listQueueOperation,
   queuePrefix,
@@ -16,6 +15,7 @@ import {
 import type { ListedReply } from "../../../client/pages.ts";
 import { joinPages, readPages } from "../../../connection/pages.ts";
 import type { KeyVersion, ListOperation } from "../../../operations/command.ts";
+import type { LockName } from "../../../operations/lock-keys.ts";
 import { formatValue } from "../../output/format-values.ts";
 import type { OperationScope } from "./context.ts";
 import { executeExpecting } from "./run-operation.ts";

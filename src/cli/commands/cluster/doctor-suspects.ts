@@ -14,7 +14,7 @@ import {
   type Suspects,
 } from "../../../library/queue/suspects.ts";
 import type { Operation } from "../../../operations/command.ts";
-import { queuesPrefix } from "../../../operations/queues/queue-keys.ts";
+import { queuesPrefix } from "../../../operations/queues/names-in-keys.ts";
 import { endpointOf, type Target } from "../../args/target.ts";
 import { escapeControl, pluralize, shorten } from "../../output/format-values.ts";
 

@@ -7,6 +7,7 @@
 import { formatBytes } from "../../../base/byte-size.ts";
 import { headSymbol, listFrom, type Sexp, symbol, tagged } from "../../../base/sexpr.ts";
 import type { Operation } from "../../../operations/command.ts";
+import { parseLockEntry } from "../../../operations/lock-keys.ts";
 import { parseQueueKey, queueOfTake } from "../../../operations/queues/queue-keys.ts";
 import { operationToSexp } from "../../../operations/sexpr.ts";
 import type { Entry } from "../../../raft/types.ts";
@@ -99,7 +100,6 @@ export class Explainer {
 
 type Purpose = { readonly text: string; readonly isRoutine: boolean };
 
-const waiterKey = /^(lock|elect|semaphore)\/(.+)\/[0-9a-f]{12}$/s;
 const nameCharactersMax = 20;
 const formatName = (name: string): string => shorten(formatKey(name), nameCharactersMax);
 
@@ -119,10 +119,10 @@ function purposeOf(operation: Operation): Purpose | null {
 
 function purposeOfStep(step: Operation): Purpose | null {
   const key = "key" in step ? step.key : "prefix" in step ? step.prefix : "";
-  const [, lockKind, lock] = (step.kind === "put" && waiterKey.exec(key)) || [];
-  if (lock !== undefined) {
-    const what = lockKind === "elect" ? "leadership of" : lockKind;
-    return { text: `requests the ${what} "${formatName(lock)}"`, isRoutine: false };
+  const lock = step.kind === "put" ? parseLockEntry(key) : null;
+  if (lock !== null) {
+    const what = lock.kind === "elect" ? "leadership of" : lock.kind;
+    return { text: `requests the ${what} "${formatName(lock.name)}"`, isRoutine: false };
   }
   const queueKey = parseQueueKey(step.kind === "sweep" ? `${key}signal` : key);
   if (queueKey === null) return null;

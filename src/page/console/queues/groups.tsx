@@ -6,7 +6,7 @@ import { formatBytes } from "../../../base/byte-size.ts";
 import { keysOfQueue } from "../../../library/queue/jobs.ts";
 import type { QueueSummary } from "../../../library/queue/queue-admin.ts";
 import { type GroupInfo, listGroups, readGroup } from "../../../library/queue/queue-groups.ts";
-import { parseGroup } from "../../../operations/queues/queue-keys.ts";
+import { parseGroup } from "../../../operations/queues/names-in-keys.ts";
 import { Name } from "../../components/stored-text.tsx";
 import { formatNumber, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";

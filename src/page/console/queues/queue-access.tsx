@@ -20,7 +20,7 @@ import { explainFullStore, type GroupInfo } from "../../../library/queue/queue-g
 import { labelOfQueue, readStalls, type Stalls } from "../../../library/queue/queue-stalls.ts";
 import { fullnessOf } from "../../../library/queue/queue-texts.ts";
 import type { ReadOperation } from "../../../operations/command.ts";
-import { queueKeysOf } from "../../../operations/queues/queue-keys.ts";
+import { queuePrefixOf } from "../../../operations/queues/names-in-keys.ts";
 import { formatDateTime, formatSpan, toKey } from "../../format.ts";
 import { CountHistory } from "../../model/count-history.ts";
 import type { Read } from "../../model/reader.ts";
@@ -56,7 +56,7 @@ export const explainRejection =
     throw error;
   };
 
-export const canChange = (queue: string): boolean => canWrite(toKey(queueKeysOf(queue).all));
+export const canChange = (queue: string): boolean => canWrite(toKey(queuePrefixOf(queue)));
 
 const histories = new WeakMap<object, CountHistory>();
 

@@ -2,11 +2,12 @@
  * The "Queues" view, which shows either a list of all queues with their job counts or the details
  * of one queue.
  */
+
 import { decodeKey } from "../../../library/entry.ts";
 import { jobStates } from "../../../library/queue/job-types.ts";
 import { pageOfQueues, type QueueNames } from "../../../library/queue/queue-names.ts";
 import { storeLimits } from "../../../operations/limits.ts";
-import { queueKeysOf, queuesPrefix } from "../../../operations/queues/queue-keys.ts";
+import { queuePrefixOf, queuesPrefix } from "../../../operations/queues/names-in-keys.ts";
 import { Name } from "../../components/stored-text.tsx";
 import { formatKey, formatNumber, formatSpan, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
@@ -53,7 +54,7 @@ async function readNames(read: Read, { prefix, from }: NameRange): Promise<Queue
   const largest = mayReadAll ? (await root.queryQueue(query, {})).items : null;
   if (largest === null || largest.length === query.limit)
     return await pageOfQueues(root, { prefix, from, limit: queuesMax }, {});
-  const startOf = (name: string): string => queueKeysOf(name).all;
+  const startOf = (name: string): string => queuePrefixOf(name);
   const names = largest
     .map(({ queue }) => decodeKey(queue))
     .filter((name) => name.startsWith(prefix) && toKey(startOf(name)) >= toKey(from))

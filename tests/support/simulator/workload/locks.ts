@@ -13,9 +13,10 @@ import {
   LockClient,
   type LockServices,
 } from "../../../../src/client/locks/lock-client.ts";
-import { nonceMax, queuePrefix } from "../../../../src/client/locks/lock-queue.ts";
+import { queuePrefix } from "../../../../src/client/locks/lock-queue.ts";
 import type { ClusterAccess } from "../../../../src/client/locks/queue-follower.ts";
 import type { Request, RequestResult } from "../../../../src/client/request.ts";
+import { nonceMax } from "../../../../src/operations/lock-keys.ts";
 import type { SimClient } from "../../../../src/simulator/client.ts";
 import { exponential } from "../chance.ts";
 import { Violation } from "../checkers/invariants.ts";

@@ -1,8 +1,9 @@
 /** Test helper that runs watches against scripted streams and reads. */
 
 import { expect } from "bun:test";
-import { queuePrefix, waiterKey } from "../../../../src/client/locks/lock-queue.ts";
+import { queuePrefix } from "../../../../src/client/locks/lock-queue.ts";
 import { Watches } from "../../../../src/library/watch.ts";
+import { waiterKey } from "../../../../src/operations/lock-keys.ts";
 import { bytes } from "./support.ts";
 
 /**
