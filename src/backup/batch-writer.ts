@@ -113,7 +113,7 @@ export class BatchWriter {
     const operation = chooseJump({ unixMs: destination.unixMs(), knownRevision });
     this.#jumpedOver = Math.max(knownRevision, operation.revision - 1);
     try {
-      await destination.expect(operation, "jumped");
+      await destination.expect(operation);
     } catch (error) {
       // Raising the revision affects the whole store, so a caller with a named key may lack the
       // permission. That is harmless only if the store has already reached the saved revision.

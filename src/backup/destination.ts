@@ -4,8 +4,10 @@ import { exitCodes, OperatorError } from "../base/error.ts";
 import { classifyReply, type Failure } from "../client/failure.ts";
 import type { Connection } from "../connection/connection.ts";
 import { type Page, readPages } from "../connection/pages.ts";
+import { requestResult } from "../connection/request-result.ts";
 import type { ListOperation, Operation, Reply } from "../operations/command.ts";
 import { restoringCaller } from "../operations/identity.ts";
+import type { ResultOf } from "../operations/results.ts";
 import { skippingEntries } from "./cache-entries.ts";
 import { BackupSource, type NodeAccess } from "./source.ts";
 
@@ -89,18 +91,17 @@ export class Destination {
     throw this.#failureError(outcome.failure);
   }
 
-  async expect<Kind extends Reply["kind"]>(
-    operation: Operation,
-    kind: Kind,
-  ): Promise<Extract<Reply, { kind: Kind }>> {
-    const reply = await this.send(operation);
-    if (reply.kind !== kind) throw this.errorOf(operation, reply);
-    return reply as Extract<Reply, { kind: Kind }>;
+  /** Sends an operation and returns its result. Throws if the store declines it. */
+  expect<Expected extends Operation>(operation: Expected): Promise<ResultOf<Expected>> {
+    const send = (sent: Operation) => this.send(sent);
+    return requestResult(send, operation, (reply) => {
+      throw this.errorOf(operation, reply);
+    });
   }
 
   /** Lists the current keys, without the entries of caches. */
   listData(first: ListOperation, keysMax?: number): AsyncGenerator<Page, void> {
-    const read = skippingEntries((page) => this.expect(page, "listed"), this.source.hasCaches);
+    const read = skippingEntries((page) => this.expect(page), this.source.hasCaches);
     return readPages(read, first, { keysMax, isLatest: true });
   }
 

@@ -28,6 +28,7 @@ import {
   getOperation,
   type LeaseId,
   type ListedLease,
+  type Operation,
   putOperation,
   type TxnOperation,
   type TxnOperationReply,
@@ -227,7 +228,7 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
       const deletes = part.map(
         (name): TxnOperation => ({ kind: "delete", key: importMarkOf(name) }),
       );
-      await this.#destination.expect(txn(always, deletes), "transacted");
+      await this.#destination.expect(txn(always, deletes));
     }
   }
 
@@ -258,7 +259,7 @@ export class LiveKeys<Item extends KeyChange = KeyChange> {
       always,
       steps.map((step) => step.operation),
     );
-    const reply = await destination.expect(operation, "transacted");
+    const reply = await destination.expect(operation);
     const again: Group<Item>[] = [];
     const writtenBefore = sorted.written.length;
     for (const [at, { group, queue }] of steps.entries()) {
@@ -379,7 +380,7 @@ const txn = (
   compare: Compare,
   success: readonly TxnOperation[],
   failure: readonly TxnOperation[] = [],
-): TxnOperation => ({ kind: "txn", compare, success, failure });
+): Extract<Operation, { kind: "txn" }> => ({ kind: "txn", compare, success, failure });
 
 const toPut = ({ key, value, lease }: KeyChange): TxnOperation =>
   putOperation(key, value!, lease && { expiry: expiryOf(lease) });

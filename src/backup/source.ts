@@ -15,6 +15,7 @@ import { type NodeStatus, parseNodeStatus } from "../client/status/node-status.t
 import type { Client } from "../connection/client.ts";
 import { readPages } from "../connection/pages.ts";
 import { Patience } from "../connection/patience.ts";
+import { requestResult } from "../connection/request-result.ts";
 import { cacheLevel } from "../machine/feature-level.ts";
 import { cachesPrefix, isCacheKey } from "../operations/cache-keys.ts";
 import {
@@ -32,6 +33,7 @@ import {
   storeLimits,
 } from "../operations/command.ts";
 import type { StoreIdentity } from "../operations/identity.ts";
+import type { ResultOf } from "../operations/results.ts";
 import { type ChangePage, changePageSchema } from "../operations/watch-messages.ts";
 import { applicationGarbage } from "../platform/application-garbage.ts";
 import {
@@ -132,16 +134,17 @@ export class BackupSource {
   }
 
   /**
-   * Sends a read and returns the reply. Returns null if the reply is of another kind, for example
-   * because the revision has been compacted.
+   * Sends a read and returns its result. Returns null if there is none, for example because the
+   * revision has been compacted.
    */
-  async read<Kind extends Reply["kind"]>(
-    operation: ReadOperation,
-    kind: Kind,
-  ): Promise<Extract<Reply, { kind: Kind }> | null> {
-    const reply = await this.#options.read(operation);
+  async read<Sent extends ReadOperation>(operation: Sent): Promise<ResultOf<Sent> | null> {
+    const result = await requestResult(
+      (sent) => this.#options.read(sent),
+      operation,
+      () => null,
+    );
     this.throwIfAborted();
-    return reply.kind === kind ? (reply as Extract<Reply, { kind: Kind }>) : null;
+    return result;
   }
 
   throwIfAborted(): void {
@@ -149,13 +152,13 @@ export class BackupSource {
   }
 
   async currentRevision(): Promise<Revision> {
-    const page = await this.read(readRevisionOperation, "listed");
+    const page = await this.read(readRevisionOperation);
     return must(page, "the current revision can be read").revision;
   }
 
   /** Throws if the store has no ID, because it could then be replaced without being noticed. */
   async identity(): Promise<StoreIdentity> {
-    const reply = await this.read({ kind: "identity" }, "identity");
+    const reply = await this.read({ kind: "identity" });
     const { identity } = must(reply, "the identity can be read");
     if (identity.id === noStore) throw noIdError();
     // A store that has replaced the earlier one can have a lower level, without caches.
@@ -173,7 +176,7 @@ export class BackupSource {
    * a second.
    */
   async leadMs(): Promise<number> {
-    const reply = must(await this.read({ kind: "time" }, "time"), "the time can be read");
+    const reply = must(await this.read({ kind: "time" }), "the time can be read");
     const leadMs = reply.realTime - reply.unixMs;
     return Math.abs(leadMs) > 1000 ? leadMs : 0;
   }
@@ -187,7 +190,7 @@ export class BackupSource {
       kind: "users",
       query: { kind: "status", needsRoot: false, reads: [] },
     } as const;
-    const reply = await this.read({ kind: "access-read", query }, "access").catch((error) => {
+    const reply = await this.read({ kind: "access-read", query }).catch((error) => {
       if (error instanceof OperatorError && error.details.code === "not-permitted") return null;
       throw error;
     });
@@ -216,7 +219,7 @@ export class BackupSource {
    */
   async reservesCachePrefix(): Promise<boolean> {
     if (await this.hasCaches()) return true;
-    const page = await this.read({ ...listAllKeys, prefix: cachesPrefix, limit: 1 }, "listed");
+    const page = await this.read({ ...listAllKeys, prefix: cachesPrefix, limit: 1 });
     return page?.items.length === 0 || (await this.hasCaches());
   }
 
@@ -236,7 +239,7 @@ export class BackupSource {
   async *leasePages(): AsyncGenerator<readonly ListedLease[]> {
     for (let after = noLease, hasMore = true; hasMore;) {
       const operation = { kind: "leases", after, limit: storeLimits.listKeysMax } as const;
-      const page = must(await this.read(operation, "leases-listed"), "leases can be listed");
+      const page = must(await this.read(operation), "leases can be listed");
       yield page.items;
       applicationGarbage.onWork(0, page.items.length);
       after = page.items.at(-1)?.lease ?? after;
@@ -272,7 +275,7 @@ export class BackupSource {
     { omitsCaches = false }: CopyOptions,
   ): AsyncGenerator<{ readonly revision: Revision; readonly items: readonly KeyVersion[] }> {
     const read = async (operation: ListOperation) => {
-      const page = await this.read(operation, "listed");
+      const page = await this.read(operation);
       if (page !== null) return page;
       throw new CompactedError(`revision ${operation.revision} is compacted`);
     };

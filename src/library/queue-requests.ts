@@ -5,29 +5,15 @@
 
 import { noRevision } from "../base/ids.ts";
 import { outpacedText, type RemovalRequests, sweepOperation } from "../connection/queue-removal.ts";
-import type { Reply } from "../operations/command.ts";
 import type { QueueQuery, SweepStep, SweptReply } from "../operations/queues/queue-operations.ts";
+import type { ResultOf } from "../operations/results.ts";
 import { withStack } from "./call-stack.ts";
 import type { CallOptions, Requests } from "./calls.ts";
 import { BoatError, replyError } from "./errors.ts";
 import { reader } from "./reads.ts";
 
-const replyKinds = {
-  usage: "queues-measured",
-  groups: "groups-listed",
-  "sized-groups": "groups-measured",
-  "largest-groups": "groups-measured",
-  suspects: "suspects-listed",
-  waiting: "listed",
-  delayed: "listed",
-  failed: "listed",
-} as const satisfies Record<QueueQuery["topic"], Reply["kind"]>;
-
 /** @internal */
-export type QueryReply<Topic extends QueueQuery["topic"]> = Extract<
-  Reply,
-  { kind: (typeof replyKinds)[Topic] }
->;
+export type QueryReply<Topic extends QueueQuery["topic"]> = ResultOf<QueueQuery & { topic: Topic }>;
 
 /** @internal */
 export type Query<Topic extends QueueQuery["topic"]> = Pick<QueueQuery, "prefix" | "limit"> & {
@@ -42,10 +28,15 @@ export function queryQueue<Topic extends QueueQuery["topic"]>(
   { topic, prefix, limit, group = "", after = "" }: Query<Topic>,
   options: CallOptions,
 ): Promise<QueryReply<Topic>> {
-  const read = reader<Reply["kind"]>(calls, options, replyKinds[topic]);
-  return read({ kind: "queue-query", topic, prefix, group, after, limit }) as Promise<
-    QueryReply<Topic>
-  >;
+  const query: QueueQuery & { topic: Topic } = {
+    kind: "queue-query",
+    topic,
+    prefix,
+    group,
+    after,
+    limit,
+  };
+  return reader(calls, options)(query);
 }
 
 /** @internal */
@@ -73,7 +64,7 @@ export const removalRequests = (calls: Requests, options: CallOptions): RemovalR
   deleteKey: (key) => withStack(calls.send({ kind: "delete", key }, options)),
   count: async (prefix) => {
     const range = { prefix, from: "", to: "", after: "", revision: noRevision };
-    return (await reader(calls, options, "counted")({ kind: "count", ...range })).keys;
+    return (await reader(calls, options)({ kind: "count", ...range })).keys;
   },
   outpacedError: () => new OutpacedError(outpacedText, { code: "conflict", applied: "no" }),
 });

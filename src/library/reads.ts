@@ -9,6 +9,7 @@ import {
   readHistory,
   readPagesInOrder,
 } from "../connection/pages.ts";
+import { requestResult } from "../connection/request-result.ts";
 import type { TimeOperation, TimeReply } from "../operations/clock-operations.ts";
 import {
   getOperation,
@@ -16,10 +17,12 @@ import {
   listAllKeys,
   noLease,
   type Operation,
-  type Reply,
+  type ReadOperation,
   storeLimits,
 } from "../operations/command.ts";
+import { findLease, leasesFrom } from "../operations/lease-lookup.ts";
 import { readClock as clockReading } from "../operations/queues/timed-steps.ts";
+import type { ResultOf } from "../operations/results.ts";
 import { checkArgument, checkCount, checkFlag, checkOptions, checkRevision } from "./arguments.ts";
 import { withStack, withStackOfCall } from "./call-stack.ts";
 import {
@@ -158,15 +161,14 @@ function prepareList(
   const isReversed = checkFlag(options.reverse, { call, name: "reverse" });
   const includeValues = checkFlag(options.keysOnly, { call, name: "keysOnly" }) !== true;
   const first = { ...listAllKeys, ...keys, includeValues, revision };
-  return () =>
-    readPagesInOrder(reader(calls, options, "listed"), first, { keysMax, isReversed, isLatest });
+  return () => readPagesInOrder(reader(calls, options), first, { keysMax, isReversed, isLatest });
 }
 
 /** @internal */
 export async function count(calls: Requests, range: Range, options: ReadOptions): Promise<number> {
   const keys: KeyRange = encodeRange(range, "count");
   const revision = checkRead(options, readOptions, "count");
-  const countAll = () => countPages(reader(calls, options, "counted", {}), keys, revision);
+  const countAll = () => countPages(reader(calls, options), keys, revision);
   return (await atOneRevision(options, countAll)).keys;
 }
 
@@ -180,7 +182,7 @@ export async function history(
   const encoded = checkedKey(key, { call, name: "key" });
   checkRead(options, ["limit", "linearizable", ...callOptions], call);
   const limit = checkCount(options.limit, { call, name: "limit" });
-  const { items } = await readHistory(reader(calls, options, "history"), encoded, limit);
+  const { items } = await readHistory(reader(calls, options), encoded, limit);
   return items.map(({ revision, value, author, ...item }) =>
     withTimes<Version>(
       {
@@ -206,7 +208,7 @@ export async function remainingTtl(
   // its value.
   const first = { ...listAllKeys, prefix: encoded, limit: 1 };
   const readKey = async (how: CallOptions) => {
-    const [item] = (await reader(calls, how, "listed")(first)).items;
+    const [item] = (await reader(calls, how)(first)).items;
     return item?.key === encoded ? item : null;
   };
   // Only the first read waits for earlier writes. A retry must not fall behind its page of leases.
@@ -222,12 +224,12 @@ export async function remainingTtl(
     // On a retry, we therefore read the key and a whole page of newer leases in parallel. That page
     // should contain the key's current lease.
     const limit = attempt === 1 ? 1 : storeLimits.listKeysMax;
-    const [current, { now, items }] = await Promise.all([
+    const [current, leases] = await Promise.all([
       attempt === 1 ? item : readKey(options),
-      reader(calls, options, "leases-listed")({ kind: "leases", after: item.lease - 1, limit }),
+      reader(calls, options)(leasesFrom(item.lease, limit)),
     ]);
-    const found = items.find(({ lease }) => lease === current?.lease);
-    if (found !== undefined) return Math.max(0, found.deadline - now);
+    const found = findLease(leases, current?.lease ?? noLease);
+    if (found !== null) return found.remainingMs;
     item = current;
   }
   return item === null ? null : Number.POSITIVE_INFINITY;
@@ -240,7 +242,7 @@ export async function readTime(
   fields: Omit<TimeOperation, "kind"> = {},
 ): Promise<TimeReply> {
   checkOptions(options, callOptions, "now");
-  return await reader(calls, options, "time")({ kind: "time", ...fields });
+  return await reader(calls, options)({ kind: "time", ...fields });
 }
 
 /** @internal */
@@ -257,26 +259,22 @@ export async function readClock(
   // the clock key. In the opposite order, the time in the key could be later than the reported
   // cluster time. `clockReading` would then wrongly conclude that the store had been restored.
   const leases = { kind: "leases", after: idLimits.uint48Max, limit: 1 } as const;
-  const { now } = await reader(calls, options, "leases-listed")(leases);
+  const { now } = await reader(calls, options)(leases);
   return clockReading(reply.kind === "found" ? reply : undefined, now).now;
 }
 
 /**
- * @internal Returns a function that sends a read and throws unless the reply has the given kind.
- * All reads sent through the function are pinned to the same store.
+ * @internal Returns a function that sends a read and returns its result. All reads sent through the
+ * function are pinned to the same store.
  */
-export const reader =
-  <Kind extends Reply["kind"]>(
-    calls: Requests,
-    options: ReadOptions,
-    kind: Kind,
-    pin: StorePin = {},
-  ) =>
-  async (operation: Operation): Promise<Extract<Reply, { kind: Kind }>> => {
-    const { reply } = await withStack(calls.read(operation, options, pin));
-    if (reply.kind !== kind) throw replyError(reply, operation);
-    return reply as Extract<Reply, { kind: Kind }>;
-  };
+export function reader(calls: Requests, options: ReadOptions, pin: StorePin = {}) {
+  const send = async (operation: Operation) =>
+    (await withStack(calls.read(operation, options, pin))).reply;
+  return <Sent extends ReadOperation>(operation: Sent): Promise<ResultOf<Sent>> =>
+    requestResult(send, operation, (reply) => {
+      throw replyError(reply, operation);
+    });
+}
 
 /** Validates read options and returns the revision to read, where 0 means the current one. */
 function checkRead(options: ReadOptions, fields: readonly string[], call: string) {

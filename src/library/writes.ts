@@ -321,7 +321,7 @@ export async function deleteLargeRange(
     for await (const keys of deleteInParts(
       {
         remove,
-        list: reader(calls, options, "listed", pin),
+        list: reader(calls, options, pin),
         removeQueue: calls.isNamespaced ? undefined : removeQueue,
         namespaceBytes: calls.namespaceBytes,
       },

@@ -309,6 +309,7 @@ export type PutOperation = Extract<Operation, { readonly kind: "put" }>;
 export type UpdateOperation = Extract<Operation, { readonly kind: "update" }>;
 export type GetOperation = Extract<Operation, { readonly kind: "get" }>;
 export type ListOperation = Extract<Operation, { readonly kind: "list" }>;
+export type HistoryOperation = Extract<Operation, { readonly kind: "history" }>;
 export type CountOperation = Extract<Operation, { readonly kind: "count" }>;
 
 export const isReversedList = (

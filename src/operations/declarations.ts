@@ -210,10 +210,7 @@ function withoutKeys<const Replies extends readonly Reply["kind"][]>(
 
 /** Fails to compile if a kind of reply is neither in some `appliedReplies` nor an `OtherReply`. */
 export type UndeclaredReply<
-  None extends never = Exclude<
-    Reply["kind"],
-    (typeof declarations)[Kind]["appliedReplies"][number] | OtherReply
-  >,
+  None extends never = Exclude<Reply["kind"], AppliedReplyKind<Kind> | OtherReply>,
 > = None;
 
 const kinds = Object.keys(declarations) as readonly Kind[];
@@ -285,6 +282,11 @@ export const isTxnOperation = (operation: Operation): operation is TxnOperation 
 export const operationLevels = Object.fromEntries(
   kinds.map((kind) => [kind, declarations[kind].level]),
 ) as Readonly<Record<Kind, number>>;
+
+export type AppliedReplyKind<Of extends Kind> = (typeof declarations)[Of]["appliedReplies"][number];
+
+export const appliedRepliesOf = ({ kind }: Operation): readonly Reply["kind"][] =>
+  declarations[kind].appliedReplies;
 
 const appliedReplies: ReadonlySet<Reply["kind"]> = new Set(
   kinds.flatMap((kind): readonly Reply["kind"][] => declarations[kind].appliedReplies),

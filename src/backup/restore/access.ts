@@ -237,7 +237,7 @@ export async function writeAccess(destination: Destination, { groups }: AccessPl
   for (const changes of groups) {
     await mapInGroups(changes, async (change) => {
       const operation = { kind: "access", change } as const;
-      const { answer } = await destination.expect(operation, "access");
+      const { answer } = await destination.expect(operation);
       const result = answer.kind === "users" ? answer.answer : answer;
       if (result.kind === "changed") return;
       throw new OperatorError({

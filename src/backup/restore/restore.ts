@@ -138,7 +138,7 @@ export const restoreBackup = (options: RestoreOptions): Promise<Restored> =>
 export async function abandonRestore(options: DestinationOptions): Promise<string | null> {
   const destination = new Destination("the restore", options);
   const { restoreMark: mark } = await destination.source.identity();
-  if (mark !== null) await destination.expect({ kind: "restore-end", mark }, "identity");
+  if (mark !== null) await destination.expect({ kind: "restore-end", mark });
   return mark;
 }
 
@@ -357,12 +357,9 @@ class Restore {
   async #emptyCaches(): Promise<void> {
     const destination = this.#destination;
     const range = { prefix: cachesPrefix, from: "", to: "" };
-    const { items } = await destination.expect({ ...listAllKeys, ...range, limit: 1 }, "listed");
+    const { items } = await destination.expect({ ...listAllKeys, ...range, limit: 1 });
     if (items.length === 0 || !(await destination.source.hasCaches())) return;
-    await destination.expect(
-      { kind: "delete-range", ...range, isUnbounded: true },
-      "range-deleted",
-    );
+    await destination.expect({ kind: "delete-range", ...range, isUnbounded: true });
   }
 
   #onLeftOut(change: RestoredChange): void {

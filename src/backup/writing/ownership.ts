@@ -145,7 +145,7 @@ async function compareKeys(
 ): Promise<void> {
   const { source, target, identity, subject = defaultSubject } = candidate;
   const operation = { ...listAllKeys, limit: 1, revision: newest.to };
-  const page = await source.read(operation, "listed");
+  const page = await source.read(operation);
   // Files without a store ID are very unlikely to belong to a store that has always had an ID.
   const wasUnnamed = identity.unnamedUntil > 1;
   const revision = page === null ? noRevision : newest.to;
@@ -157,7 +157,7 @@ async function compareKeys(
     }
     saved.hasKeys = true;
     const found = await Promise.all(
-      samples.map(({ key }) => source.read(getOperation(key, revision), "found")),
+      samples.map(({ key }) => source.read(getOperation(key, revision))),
     );
     const differs = (sample: KeyVersion, at: number): boolean =>
       !isSame(sample, found[at]) && (found[at] !== null || sample.lease === noLease);

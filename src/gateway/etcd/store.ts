@@ -32,6 +32,7 @@ import {
 } from "../../operations/command.ts";
 import { isReadOperation } from "../../operations/declarations.ts";
 import type { Denial } from "../../operations/denial.ts";
+import type { ResultOf } from "../../operations/results.ts";
 import {
   DeniedError,
   type EtcdError,
@@ -92,7 +93,7 @@ export class OutdatedList extends Error {}
 
 type PageReader = <Paged extends ListOperation | CountOperation>(
   operation: Paged,
-) => Promise<Extract<Reply, { kind: Paged extends ListOperation ? "listed" : "counted" }>>;
+) => Promise<ResultOf<Paged>>;
 
 /**
  * Caches the number of keys that remain in a range after each recently read page. Every Range

@@ -10,7 +10,7 @@ import { formatCount, formatKey, formatNumber, formatTime, toKey, upperFirst } f
 import { useLoaded } from "../loading.ts";
 import { previewOf } from "../model/folders.ts";
 import { readKeysAt, revisionAt } from "../model/keys-at.ts";
-import { expectReply } from "../model/reader.ts";
+import { request } from "../model/reader.ts";
 import {
   chosenTime,
   currentSource,
@@ -114,11 +114,7 @@ function History(props: {
 }) {
   const { name, until, link } = props;
   const { value: history } = useLoaded(
-    async (read) =>
-      expectReply(
-        await read({ kind: "history", key: name, before: nextRevision(until), limit: 10 }),
-        "history",
-      ),
+    (read) => request(read, { kind: "history", key: name, before: nextRevision(until), limit: 10 }),
     [name, until],
   );
   const written = currentSource().recording.lastWriteOf(name, viewTime.value);

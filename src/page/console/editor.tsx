@@ -16,7 +16,7 @@ import {
 import { askForConfirmation } from "../components/confirmation.tsx";
 import { type Draft, DraftSlot } from "../drafts.ts";
 import { formatNumber, upperFirst } from "../format.ts";
-import { expectReply } from "../model/reader.ts";
+import { request } from "../model/reader.ts";
 import { partLimits } from "../model/text-parts.ts";
 import {
   type Editable,
@@ -92,7 +92,7 @@ function useSettled(draft: Edit): Edit {
  * repeats the save, which then conflicts with its own first attempt.
  */
 async function readIfEqual(name: string, value: Uint8Array): Promise<StoredValue | null> {
-  const reply = expectReply(await send(getOperation(name)), "found", "absent");
+  const reply = await request(send, getOperation(name), "absent");
   return reply.kind === "found" && bytesEqual(reply.value, value) ? reply : null;
 }
 

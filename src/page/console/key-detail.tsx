@@ -25,7 +25,7 @@ import {
 } from "../format.ts";
 import { useLoaded } from "../loading.ts";
 import { remainingMsOf } from "../model/lock-list.ts";
-import { expectReply, listPage, type Read, readLatestVersion } from "../model/reader.ts";
+import { listPage, type Read, readLatestVersion, request } from "../model/reader.ts";
 import { textOf } from "../model/value-text.ts";
 import {
   Link,
@@ -76,7 +76,7 @@ async function readKey(read: Read, name: string, previous: KeyState | null): Pro
     listed.revision !== known?.revision ||
     listed.expiresAt !== known.expiresAt
   ) {
-    const reply = expectReply(await read(getOperation(name)), "found", "absent");
+    const reply = await request(read, getOperation(name), "absent");
     current = reply.kind === "found" ? reply : null;
   }
   return {
@@ -327,17 +327,16 @@ type HistoryPage = {
 };
 
 async function readVersions(read: Read, key: string, before: Revision): Promise<HistoryPage> {
-  const page = expectReply(
-    await read({ kind: "history", key, before, limit: versionsMax + 1 }),
-    "history",
-  );
+  const page = await request(read, { kind: "history", key, before, limit: versionsMax + 1 });
   if (page.items.length !== 1 || !page.hasMore) return page;
   // If the key's values are large, a reply may hold only one version. A diff needs two, so fetch
   // the previous version with a second request.
-  const next = expectReply(
-    await read({ kind: "history", key, before: page.items[0]!.revision, limit: 1 }),
-    "history",
-  );
+  const next = await request(read, {
+    kind: "history",
+    key,
+    before: page.items[0]!.revision,
+    limit: 1,
+  });
   return { ...next, items: [...page.items, ...next.items] };
 }
 

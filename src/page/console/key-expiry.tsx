@@ -16,7 +16,7 @@ import { askForConfirmation, askToChoose, type Choice } from "../components/conf
 import { type Draft, DraftSlot } from "../drafts.ts";
 import { formatDateTime, formatSpan } from "../format.ts";
 import { remainingMsOf } from "../model/lock-list.ts";
-import { expectReply } from "../model/reader.ts";
+import { request } from "../model/reader.ts";
 import { CancelButton, Declined, useSave } from "./controls.tsx";
 import { canReadAll, concurrentChangeError, replaceValue, send } from "./store.ts";
 
@@ -125,7 +125,7 @@ async function oldExpiryOf({ lease, expiresAt }: KeyMetadata): Promise<ExpiryCho
   const leaseMs = await remainingMsOf(send, lease);
   if (leaseMs !== null) return choiceOf({ kind: "lease", lease }, leaseMs);
   if (expiresAt === undefined) return null;
-  const remainingMs = expiresAt - expectReply(await send({ kind: "time" }), "time").unixMs;
+  const remainingMs = expiresAt - (await request(send, { kind: "time" })).unixMs;
   return remainingMs > 0 ? choiceOf({ kind: "at", expiresAt }, remainingMs) : null;
 }
 

@@ -18,7 +18,7 @@ import {
   searchLimits,
   searchNames,
 } from "../model/name-search.ts";
-import { countKeys, expectReply } from "../model/reader.ts";
+import { countKeys, request } from "../model/reader.ts";
 import { exampleLine } from "../state.ts";
 import { Link, Pager, ReadingState, useShortcuts } from "./controls.tsx";
 import { editOf, newKeySlot } from "./editor.tsx";
@@ -233,8 +233,8 @@ function DeletedKeys({ place, isEmpty }: { readonly place: Route; readonly isEmp
   const { value, isCurrent } = useLoaded(
     async (read) => {
       const names = [...new Set([folder + find, find])].filter(canRead);
-      const readHistory = async (key: string) =>
-        expectReply(await read({ kind: "history", key, before: noRevision, limit: 1 }), "history");
+      const readHistory = (key: string) =>
+        request(read, { kind: "history", key, before: noRevision, limit: 1 });
       const histories = await Promise.all(names.map(readHistory));
       const deleted = names.filter((_, at) => histories[at]!.items[0]?.value === null);
       return { deleted, compacted: histories[0]?.compacted ?? noRevision };

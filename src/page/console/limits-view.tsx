@@ -21,7 +21,7 @@ import { Name, WithCommands } from "../components/stored-text.tsx";
 import { formatNumber, formatSpan, upperFirst } from "../format.ts";
 import { useLoaded } from "../loading.ts";
 import { parentOf } from "../model/folders.ts";
-import { expectReply, type Read } from "../model/reader.ts";
+import { type Read, request } from "../model/reader.ts";
 import { clusterFlags } from "../state.ts";
 import { columnHeader, ReadingState } from "./controls.tsx";
 import { liveCluster } from "./store.ts";
@@ -105,10 +105,11 @@ type Measurement = PrefixSizes & { readonly measuredAt: number };
 
 async function measure(read: Read, prefix: string): Promise<Measurement> {
   const measuredAt = performance.now();
-  const sizes = await readPrefixSizes(
-    async (operation) => expectReply(await read(operation), "sizes-listed"),
-    { prefix, count: shownMax, readable: liveCluster().rights.read },
-  );
+  const sizes = await readPrefixSizes((operation) => request(read, operation), {
+    prefix,
+    count: shownMax,
+    readable: liveCluster().rights.read,
+  });
   return { ...sizes, measuredAt };
 }
 

@@ -10,13 +10,14 @@ import {
   noLease,
   readRevisionOperation,
 } from "../../operations/command.ts";
+import { findLease, leasesFrom } from "../../operations/lease-lookup.ts";
 import { prefixOfKind } from "../../operations/lock-keys.ts";
 import { askForConfirmation } from "../components/confirmation.tsx";
 import { Name } from "../components/stored-text.tsx";
 import { formatCount, formatKey, formatNumber, formatSpan, toKey } from "../format.ts";
 import { useLoaded } from "../loading.ts";
 import { type ListedLock, lockLimits, readLocks } from "../model/lock-list.ts";
-import { expectReply, type Read } from "../model/reader.ts";
+import { type Read, request } from "../model/reader.ts";
 import { exampleLine } from "../state.ts";
 import {
   columnHeader,
@@ -214,22 +215,17 @@ function Lock(props: {
 /** Asks, and then revokes the lease unless one of its keys has been written since the question. */
 async function revoke(lease: LeaseId): Promise<string> {
   const expired = `Lease ${lease} had already expired.`;
-  const { revision: untilRevision } = expectReply(await send(readRevisionOperation), "listed");
-  const page = await send({ kind: "leases", after: lease - 1, limit: 1 });
-  const [listed] = expectReply(page, "leases-listed").items;
-  if (listed?.lease !== lease) return expired;
+  const { revision: untilRevision } = await request(send, readRevisionOperation);
+  const listed = findLease(await request(send, leasesFrom(lease)), lease);
+  if (listed === null) return expired;
   await requireConfirmation({
     title: `Revoke lease ${lease}?`,
     text: `This deletes its ${formatCount(listed.keys, "key")} and releases the locks that depend on it.`,
     action: "Revoke the lease",
   });
-  const reply = expectReply(
-    await send({ kind: "lease-revoke", lease, untilRevision }).catch(
-      suggestBelowLevel(`rusty-boat client lease revoke ${lease}`),
-    ),
-    "lease-revoked",
-    "lease-unknown",
-    "condition-failed",
+  const operation = { kind: "lease-revoke", lease, untilRevision } as const;
+  const reply = await request(send, operation, "lease-unknown", "condition-failed").catch(
+    suggestBelowLevel(`rusty-boat client lease revoke ${lease}`),
   );
   if (reply.kind === "lease-unknown") return expired;
   if (reply.kind === "condition-failed")
@@ -243,11 +239,7 @@ const leaseKeysMax = 20;
 function Leases() {
   const [paging, setPaging] = useState<Paging<LeaseId>>({ from: noLease, earlier: [] });
   const loaded = useLoaded(
-    async (read) =>
-      expectReply(
-        await read({ kind: "leases", after: paging.from, limit: leasesMax }),
-        "leases-listed",
-      ),
+    (read) => request(read, { kind: "leases", after: paging.from, limit: leasesMax }),
     [paging.from],
   );
   const { value: page } = loaded;
@@ -294,10 +286,10 @@ function Leases() {
 async function mayRevoke(read: Read, lease: LeaseId): Promise<boolean> {
   const { self, permissions } = liveCluster();
   if (self.name === null || !permissions.writes) return permissions.writes;
-  const reply = await read({ kind: "lease-keys", lease, after: "" }).catch((error) =>
+  const reply = await request(read, { kind: "lease-keys", lease, after: "" }).catch((error) =>
     hasCode(error, "not-permitted") ? null : Promise.reject(error),
   );
-  return reply !== null && expectReply(reply, "lease-keys-listed").keys.every(canWrite);
+  return reply?.keys.every(canWrite) ?? false;
 }
 
 function Lease({ listed, now }: { readonly listed: ListedLease; readonly now: number }) {
@@ -348,10 +340,7 @@ function LeaseKeys({ lease, count }: { readonly lease: LeaseId; readonly count: 
   const loaded = useLoaded<readonly string[]>(
     async (read, previous) =>
       previous ??
-      expectReply(
-        await read({ kind: "lease-keys", lease, after: "" }),
-        "lease-keys-listed",
-      ).keys.slice(0, leaseKeysMax),
+      (await request(read, { kind: "lease-keys", lease, after: "" })).keys.slice(0, leaseKeysMax),
     [lease, count],
   );
   return (

@@ -2,6 +2,7 @@
  * Lets the web UI's views read from and write to the live cluster. Writes are conditional, so they
  * never overwrite a change that the user has not seen.
  */
+
 import { noRevision, type Revision } from "../../base/ids.ts";
 import { cachesPrefix, isCacheKey } from "../../operations/cache-keys.ts";
 import { channelsPrefix, isChannelKey } from "../../operations/channel-keys.ts";
@@ -10,12 +11,14 @@ import {
   type LeaseId,
   noLease,
   type Operation,
+  type PutOperation,
   putOperation,
   type Reply,
+  type UpdateOperation,
 } from "../../operations/command.ts";
 import { covers, keyInterval, prefixInterval } from "../../operations/rights.ts";
 import type { LiveCluster } from "../live/live-cluster.ts";
-import { expectReply } from "../model/reader.ts";
+import { request } from "../model/reader.ts";
 import { source } from "../state.ts";
 
 /**
@@ -68,13 +71,12 @@ export async function replaceValue(
   const { revision = noRevision, lease = noLease } = seen ?? {};
   const condition =
     seen === null ? ({ kind: "absent" } as const) : ({ kind: "revision", revision } as const);
-  const reply = await send(
+  const operation: PutOperation | UpdateOperation =
     changed === undefined && lease !== noLease
       ? { kind: "update", key, value, condition, expiry: { kind: "keep" } }
-      : putOperation(key, value, { condition, expiry: changed ?? null }),
-  );
-  if (["condition-failed", "absent", "lease-unknown"].includes(reply.kind)) return null;
-  return expectReply(reply, "written").revision;
+      : putOperation(key, value, { condition, expiry: changed ?? null });
+  const reply = await request(send, operation, "condition-failed", "absent", "lease-unknown");
+  return reply.kind === "written" ? reply.revision : null;
 }
 
 /**
@@ -82,13 +84,13 @@ export async function replaceValue(
  * meantime.
  */
 export async function deleteVersion(key: string, revision: Revision): Promise<boolean> {
-  const reply = await send({
+  const reply = await request(send, {
     kind: "txn",
     compare: { kind: "number", field: "revision", keys: key, relation: "=", operand: revision },
     success: [{ kind: "delete", key }],
     failure: [],
   });
-  return expectReply(reply, "transacted").branch === "then";
+  return reply.branch === "then";
 }
 
 export const concurrentChangeError = (): Error =>

@@ -10,11 +10,16 @@ import { withinRights } from "../../connection/visible-keys.ts";
 import type { FeedLine, Premise } from "../../gateway/control-action.ts";
 import type { Requests } from "../../library/calls.ts";
 import { BoatError, hasCode } from "../../library/errors.ts";
-import { putOperation, type ReadOperation, type Reply } from "../../operations/command.ts";
+import {
+  type Operation,
+  putOperation,
+  type ReadOperation,
+  type Reply,
+} from "../../operations/command.ts";
 import { type Rights, rightsOf } from "../../operations/rights.ts";
 import { activityLimits } from "../../protocol/activity.ts";
 import { toKey } from "../format.ts";
-import { expectReply } from "../model/reader.ts";
+import { request } from "../model/reader.ts";
 import { messagesAt, Recording } from "../model/recording.ts";
 import {
   type ClusterSource,
@@ -216,10 +221,9 @@ export class LiveCluster implements ClusterSource {
           ? ({ kind: "delete", key } as const)
           : putOperation(key, new TextEncoder().encode(control.value));
       const timeoutMs = control.kind === "put" ? control.timeoutMs : undefined;
-      return this.requests
-        .send(operation, timeoutMs === undefined ? {} : { timeoutMs })
-        .then(({ reply }) => expectReply(reply, "written", "deleted", "absent"))
-        .then(() => null, errorMessage);
+      const options = timeoutMs === undefined ? {} : { timeoutMs };
+      const send = async (sent: Operation) => (await this.requests.send(sent, options)).reply;
+      return request(send, operation, "absent").then(() => null, errorMessage);
     }
     const response = await fetchWithKey("control", {
       method: "POST",

@@ -2,11 +2,13 @@
  * Lists locks, elections and semaphores by reading the keys in their wait queues (see
  * client/locks/lock-queue.ts).
  */
+
 import { nextRevision } from "../../base/ids.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../../operations/command.ts";
+import { findLease, leasesFrom } from "../../operations/lease-lookup.ts";
 import { isWaiterKey } from "../../operations/lock-keys.ts";
 import { endOfFolder } from "./folders.ts";
-import { countKeys, expectReply, listPage, type Read } from "./reader.ts";
+import { countKeys, listPage, type Read, request } from "./reader.ts";
 
 export const lockLimits = {
   locksMax: 10,
@@ -44,9 +46,7 @@ const folderOf = (key: string): string => key.slice(0, key.lastIndexOf("/") + 1)
 /** Returns the time left on a lease, or null if the lease does not exist or has expired. */
 export async function remainingMsOf(read: Read, lease: LeaseId): Promise<number | null> {
   if (lease === noLease) return null;
-  const reply = await read({ kind: "leases", after: lease - 1, limit: 1 });
-  const { now, items } = expectReply(reply, "leases-listed");
-  return items[0]?.lease === lease ? Math.max(0, items[0].deadline - now) : null;
+  return findLease(await request(read, leasesFrom(lease)), lease)?.remainingMs ?? null;
 }
 
 export async function readLocks(
@@ -100,8 +100,8 @@ export async function readLocks(
 }
 
 async function authorOf(read: Read, { key, revision }: KeyVersion): Promise<string | undefined> {
-  const reply = await read({ kind: "history", key, before: nextRevision(revision), limit: 1 });
-  return expectReply(reply, "history").items[0]?.author;
+  const before = nextRevision(revision);
+  return (await request(read, { kind: "history", key, before, limit: 1 })).items[0]?.author;
 }
 
 /** Reads all entries in a lock's wait queue. Returns null if the queue is too long. */

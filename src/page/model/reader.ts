@@ -1,44 +1,44 @@
-/**
- * Helpers that the views use to read from the store and check that each reply has the expected
- * kind.
- */
+/** Helpers that the views use to read from the store. */
+
 import { noRevision } from "../../base/ids.ts";
+import { requestResult } from "../../connection/request-result.ts";
 import { replyError } from "../../library/errors.ts";
 import {
   type HistoryItem,
   type KeyRange,
   type ListOperation,
   listAllKeys,
+  type Operation,
   type ReadOperation,
   type Reply,
 } from "../../operations/command.ts";
+import type { ReplyOf, ResultOf } from "../../operations/results.ts";
 
 /** Performs one read operation. Throws if no node responds or the caller has canceled the read. */
 export type Read = (operation: ReadOperation) => Promise<Reply>;
 
-export type ReplyOf<Kind extends Reply["kind"]> = Extract<Reply, { readonly kind: Kind }>;
-
 /**
- * Returns `reply` if it has one of the expected kinds. Otherwise throws the corresponding library
- * error.
+ * Sends an operation, and returns its result or a reply of one of the `accepted` kinds. Otherwise
+ * throws the corresponding library error.
  */
-export function expectReply<Kind extends Reply["kind"]>(
-  reply: Reply,
-  ...kinds: readonly Kind[]
-): ReplyOf<Kind> {
-  if (!kinds.includes(reply.kind as Kind)) throw replyError(reply);
-  return reply as ReplyOf<Kind>;
-}
+export const request = <Sent extends Operation, Kind extends Reply["kind"] = never>(
+  send: (operation: NoInfer<Sent>) => Promise<Reply>,
+  operation: Sent,
+  ...accepted: readonly Kind[]
+): Promise<ResultOf<Sent> | ReplyOf<Kind>> =>
+  requestResult(send, operation, (reply) => {
+    if (!accepted.includes(reply.kind as Kind)) throw replyError(reply);
+    return reply as ReplyOf<Kind>;
+  });
 
-export const listPage = async (
+export const listPage = (
   read: Read,
   fields: Partial<ListOperation>,
-): Promise<ReplyOf<"listed">> => expectReply(await read({ ...listAllKeys, ...fields }), "listed");
+): Promise<ResultOf<ListOperation>> => request(read, { ...listAllKeys, ...fields });
 
 /** Returns a key's latest version, which can be its deletion, or undefined if it has no history. */
 export async function readLatestVersion(read: Read, key: string): Promise<HistoryItem | undefined> {
-  const reply = await read({ kind: "history", key, before: noRevision, limit: 1 });
-  return expectReply(reply, "history").items[0];
+  return (await request(read, { kind: "history", key, before: noRevision, limit: 1 })).items[0];
 }
 
 /**
@@ -48,6 +48,6 @@ export async function readLatestVersion(read: Read, key: string): Promise<Histor
 export async function countKeys(read: Read, range: Partial<KeyRange>): Promise<number | null> {
   const { prefix, from, to, after, revision } = { ...listAllKeys, ...range };
   const operation = { kind: "count", prefix, from, to, after, revision } as const;
-  const page = expectReply(await read(operation), "counted");
+  const page = await request(read, operation);
   return page.continueAfter === null ? page.keys : null;
 }

@@ -10,7 +10,7 @@ test("a request can use a multiple of the timeout, is tagged during a restore, a
   const { destination, send } = create({
     throwIfAborted: () => stopping.signal.throwIfAborted(),
   });
-  await expect(destination.expect(always, "listed")).rejects.toThrow("the import has failed");
+  await expect(destination.expect({ kind: "sizes" })).rejects.toThrow("the import has failed");
   destination.isRestoring = true;
   send.mockResolvedValue({
     kind: "failed",

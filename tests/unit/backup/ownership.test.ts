@@ -32,9 +32,9 @@ function candidate(keys, { isCompacted = false, cluster = 3, ...identity } = {})
   const gets = [];
   const source = {
     currentRevision: async () => 9,
-    async read({ key, revision }, kind) {
-      if (kind === "listed") return isCompacted ? null : { items: keys };
-      expect([kind, revision === 0]).toEqual(["found", isCompacted]);
+    async read({ kind, key, revision }) {
+      if (kind === "list") return isCompacted ? null : { items: keys };
+      expect([kind, revision === 0]).toEqual(["get", isCompacted]);
       gets.push(key);
       return keys.find((one) => one.key === key) ?? null;
     },

@@ -4,14 +4,13 @@ import { formatBytes } from "../../../base/byte-size.ts";
 import { keyJson } from "../../../base/bytes.ts";
 import { readSelf } from "../../../connection/named-keys.ts";
 import { type PrefixSizes, readPrefixSizes } from "../../../connection/prefix-sizes.ts";
-import type { Operation } from "../../../operations/command.ts";
-import { remainderOf } from "../../../operations/sizes/sizes-read.ts";
+import { remainderOf, type SizesOperation } from "../../../operations/sizes/sizes-read.ts";
 import { countIn, keyType, option, optionalArgument } from "../../args/flag-values.ts";
 import { command } from "../../command.ts";
 import { formatKey, pluralize } from "../../output/format-values.ts";
 import { createProgress } from "../../output/progress.ts";
 import { clientArgs, withConnection } from "./context.ts";
-import { execute, executeExpecting } from "./run-operation.ts";
+import { execute, readResult } from "./run-operation.ts";
 import { readableBy } from "./visible-reads.ts";
 
 export const duCommand = command({
@@ -34,8 +33,7 @@ export const duCommand = command({
       const { prefix = "", limit: count } = call.args;
       const { output, messages } = scope.context;
       const self = await readSelf(async (operation) => (await execute(scope, { operation })).reply);
-      const readSizes = async (operation: Operation) =>
-        (await executeExpecting(scope, { operation }, "sizes-listed")).reply;
+      const readSizes = (operation: SizesOperation) => readResult(scope, { operation });
       const progress = createProgress(messages);
       const sizes = await readPrefixSizes(readSizes, {
         prefix,

@@ -10,7 +10,7 @@ import { argument, duration, leaseId, option } from "../../args/flag-values.ts";
 import { command, group } from "../../command.ts";
 import { clientArgs, withConnection, writeArgs } from "./context.ts";
 import { printLeases } from "./print-results.ts";
-import { executeExpecting, runOperation } from "./run-operation.ts";
+import { readResult, runOperation } from "./run-operation.ts";
 
 const grantCommand = command({
   description: "Create a lease that expires after TTL unless it is renewed.",
@@ -58,7 +58,7 @@ const listLeasesCommand = command({
       const items: ListedLease[] = [];
       for (let after: LeaseId = 0; ;) {
         const operation = { kind: "leases", after, limit: storeLimits.listKeysMax } as const;
-        const { reply } = await executeExpecting(scope, { operation }, "leases-listed");
+        const reply = await readResult(scope, { operation });
         for (const item of reply.items) items.push(item);
         if (!reply.hasMore) return printLeases(scope, { ...reply, items });
         after = must(reply.items.at(-1), "a page that is not the last one has a lease").lease;

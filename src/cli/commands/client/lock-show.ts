@@ -18,7 +18,7 @@ import type { KeyVersion, ListOperation } from "../../../operations/command.ts";
 import type { LockName } from "../../../operations/lock-keys.ts";
 import { formatValue } from "../../output/format-values.ts";
 import type { OperationScope } from "./context.ts";
-import { executeExpecting } from "./run-operation.ts";
+import { readResult } from "./run-operation.ts";
 
 type ShownLock = { readonly lock: LockName; readonly limit: number };
 
@@ -31,8 +31,7 @@ export const formatOwner = (value: Uint8Array | null): string =>
 
 export async function readLockQueue(scope: OperationScope, lock: LockName): Promise<LockQueue> {
   const prefix = queuePrefix(lock);
-  const read = async (operation: ListOperation): Promise<ListedReply> =>
-    (await executeExpecting(scope, { operation }, "listed")).reply;
+  const read = (operation: ListOperation): Promise<ListedReply> => readResult(scope, { operation });
   return new LockQueue(prefix, await joinPages(readPages(read, listQueueOperation(prefix))));
 }
 

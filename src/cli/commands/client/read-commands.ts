@@ -8,10 +8,11 @@ import { noRevision, type Revision } from "../../../base/ids.ts";
 import type { ReadConsistency } from "../../../client/request.ts";
 import * as pages from "../../../connection/pages.ts";
 import {
+  type CountOperation,
   getOperation,
+  type HistoryOperation,
   type ListOperation,
   listAllKeys,
-  type Operation,
 } from "../../../operations/command.ts";
 import {
   argument,
@@ -32,7 +33,7 @@ import { KeyLines } from "./key-lines.ts";
 import { ListPrinter } from "./list-printer.ts";
 import { type ListResult, printHistory, printList } from "./print-results.ts";
 import { isRevisionUnavailable } from "./request-errors.ts";
-import { executeExpecting, runOperation } from "./run-operation.ts";
+import { readResult, runOperation } from "./run-operation.ts";
 import { VisibleReads } from "./visible-reads.ts";
 
 export const atRevision: ValueType<Revision> = {
@@ -99,7 +100,7 @@ export const getCommand = command({
     const request = { operation: getOperation(args.key, args.at), ...parseConsistency(call) };
     if (args.revision !== true) return runOperation(call, request);
     return withConnection(call, async (scope) => {
-      const { revision } = (await executeExpecting(scope, request, "found")).reply;
+      const { revision } = await readResult(scope, request);
       return context.output.print({
         text: () => `${revision}`,
         json: () => ({ ok: true, key: keyJson(args.key), revision }),
@@ -195,13 +196,10 @@ async function* readPages(
 ): AsyncGenerator<ListPage> {
   const pin = {};
   const read = async (operation: ListOperation) => {
-    const { reply, ageMs } = await executeExpecting(
-      scope,
-      { ...options, operation, pin },
-      "listed",
-      reads.execute,
-    );
-    return { ...reply, ageMs };
+    const request = { ...options, operation, pin };
+    const committed = await reads.execute(request);
+    const page = await readResult(scope, request, async () => committed);
+    return { ...page, ageMs: committed.ageMs };
   };
   for await (const page of pages.readPagesInOrder(read, first, {
     isLatest,
@@ -256,8 +254,8 @@ async function printCount(
   reads: VisibleReads,
 ): Promise<void> {
   const options = { consistency: consistency ?? "linearizable", ageMsMax, pin: {} };
-  const readCount = async (operation: Operation) =>
-    (await executeExpecting(scope, { ...options, operation }, "counted", reads.execute)).reply;
+  const readCount = (operation: CountOperation) =>
+    readResult(scope, { ...options, operation }, reads.execute);
   const { keys: count, revision } = await pages.countPages(readCount, range, range.revision);
   await scope.context.output.print({
     text: () => `${count}`,
@@ -292,8 +290,8 @@ export const historyCommand = command({
     const { key, limit } = call.args;
     const readOptions = { ...parseConsistency(call), pin: {} };
     return withConnection(call, async (scope) => {
-      const read = async (operation: Operation) =>
-        (await executeExpecting(scope, { operation, ...readOptions }, "history")).reply;
+      const read = (operation: HistoryOperation) =>
+        readResult(scope, { operation, ...readOptions });
       return printHistory(scope, key, await pages.readHistory(read, key, limit));
     });
   },

@@ -5,7 +5,10 @@
 
 import type { Revision } from "../../../base/ids.ts";
 import type { RequestId } from "../../../client/request.ts";
-import type { Operation, Reply } from "../../../operations/command.ts";
+import { requestResult } from "../../../connection/request-result.ts";
+import type { Operation, ReadOperation, Reply } from "../../../operations/command.ts";
+import { findLease, leasesFrom } from "../../../operations/lease-lookup.ts";
+import type { ResultOf } from "../../../operations/results.ts";
 import type { CommandContext } from "../../command.ts";
 import { Interrupted } from "../../signals.ts";
 import type { Committed, OperationRequest } from "./context.ts";
@@ -28,12 +31,10 @@ export async function runOperation(
   await checkCanConfirm(context, operation);
   return withConnection({ args, context }, async (scope) => {
     // A retry must report the outcome of the first attempt, which has passed the check.
-    if (operation.kind === "lease-keep-alive" && retryOf === null)
-      await checkRenewable(
-        operation.lease,
-        async (lookup) =>
-          (await executeExpecting(scope, { operation: lookup }, "leases-listed")).reply,
-      );
+    if (operation.kind === "lease-keep-alive" && retryOf === null) {
+      const leases = await readResult(scope, { operation: leasesFrom(operation.lease) });
+      checkRenewable(findLease(leases, operation.lease));
+    }
     const request = { ...options, retryOf };
     const covered = await confirmDeletion(scope, operation);
     const send = (sent: Operation) => execute(scope, { ...request, operation: sent });
@@ -53,7 +54,7 @@ export const confirmDeletion = (
   confirmOpenRange(
     scope.context,
     operation,
-    async (read) => (await executeExpecting(scope, { operation: read }, "listed")).reply.revision,
+    async (read) => (await readResult(scope, { operation: read })).revision,
   );
 
 /**
@@ -83,16 +84,14 @@ export async function execute(
   throw requestError({ ...request, ...scope }, outcome);
 }
 
-/** Like `execute`, but also throws an `OperatorError` if the reply is not of the given kind. */
-export async function executeExpecting<Kind extends Reply["kind"]>(
+/** Executes a read and returns its result. Throws an `OperatorError` if there is none. */
+export function readResult<Sent extends ReadOperation>(
   scope: OperationScope,
-  request: OperationRequest,
-  kind: Kind,
+  request: OperationRequest & { readonly operation: Sent },
   send = (sent: OperationRequest): Promise<Committed> => execute(scope, sent),
-): Promise<Committed<Extract<Reply, { kind: Kind }>>> {
-  const result = await send(request);
-  const { reply } = result;
-  const isExpected = (other: Reply): other is Extract<Reply, { kind: Kind }> => other.kind === kind;
-  if (isExpected(reply)) return { ...result, reply };
-  throw replyError({ ...request, ...scope }, result.requestId, reply);
+): Promise<ResultOf<Sent>> {
+  const replyOf = async (): Promise<Reply> => (await send(request)).reply;
+  return requestResult<Sent>(replyOf, request.operation, (reply) => {
+    throw replyError({ ...request, ...scope }, null, reply);
+  });
 }

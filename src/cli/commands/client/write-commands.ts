@@ -14,6 +14,7 @@ import { removeQueueInSteps } from "../../../connection/queue-removal.ts";
 import { removalRequests } from "../../../library/queue-requests.ts";
 import {
   type KeyRange,
+  type ListOperation,
   type Operation,
   putOperation,
   type Reply,
@@ -48,7 +49,7 @@ import { pluralize, quoteKey, roundMs } from "../../output/format-values.ts";
 import { clientArgs, type OperationScope, stdinOf, withConnection, writeArgs } from "./context.ts";
 import { checkCanConfirm, removeQueueIfUnchanged, sendIfUnchanged } from "./open-range.ts";
 import { replyError } from "./request-errors.ts";
-import { confirmDeletion, execute, executeExpecting, runOperation } from "./run-operation.ts";
+import { confirmDeletion, execute, readResult, runOperation } from "./run-operation.ts";
 
 const keyDescription = "Key of 1 byte to 1.5 MiB";
 
@@ -220,8 +221,7 @@ async function deleteLargeRange(scope: OperationScope, range: KeyRange): Promise
     ({ revision } = reply);
     return reply.keys;
   };
-  const list = async (operation: Operation) =>
-    (await executeExpecting(scope, { operation }, "listed")).reply;
+  const list = (operation: ListOperation) => readResult(scope, { operation });
   const removeQueue = async function* (queue: string): AsyncGenerator<number, void> {
     if (covered !== null) return yield await removeQueueIfUnchanged(send, queue, covered);
     for await (const step of removeQueueInSteps(removalRequests({ read: send, send }, {}), queue)) {
