@@ -2,6 +2,7 @@
  * Entry point of `rusty-boat/embedded`, which runs a node inside the application, in a worker
  * thread (docs/guides/embedding.md).
  */
+
 import { loadBackupCode } from "#embedded-backup";
 import { assert } from "./base/assert.ts";
 import type { BackupSettings, NodeBackup } from "./embedded/backup/node-backup.ts";
@@ -26,6 +27,7 @@ import { type ClientWays, SharedNode } from "./embedded/sharing/shared-node.ts";
 import { ClientNetwork } from "./embedded/thread-network.ts";
 import { Boat, BoatError } from "./index.ts";
 import type { EmbeddedNode } from "./library/embedded-node.ts";
+import { hasCode } from "./library/errors.ts";
 import { isExportedPipe } from "./platform/input-file.ts";
 import { systemClock } from "./platform/system.ts";
 
@@ -110,7 +112,7 @@ async function startOrRestart(
   try {
     return await startNode(task, options, clients);
   } catch (error) {
-    const isDamaged = error instanceof BoatError && error.code === "log-damaged";
+    const isDamaged = hasCode(error, "log-damaged");
     if (!isDamaged || backupSettings?.restoresIfEmpty !== true) throw error;
     const { hasBackup } = await loadBackupCode();
     if (!(await hasBackup(backupSettings))) throw error;

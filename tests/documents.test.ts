@@ -2,11 +2,12 @@
  * Checks that the Markdown documents have no broken links, are complete, and describe the current
  * product rather than its history.
  */
+
 import { expect, test } from "bun:test";
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join, posix } from "node:path";
 import { pagesWithTables, withCurrentTables } from "../scripts/build/generated-tables.ts";
-import { errorCodes } from "./support/harness/error-codes.ts";
+import { commandErrorCodes, libraryErrorCodes } from "../src/base/error-codes.ts";
 import { libraryPages } from "./support/harness/examples.ts";
 import { findFiles } from "./support/harness/find-files.ts";
 
@@ -172,9 +173,5 @@ test("the error pages list every error code once with a remedy, and list no unkn
   const listed = [...table.matchAll(/^\| (`.*?) \| \S.*? \| \S.* \|$/gm)].flatMap(([, cell = ""]) =>
     [...cell.matchAll(/`([^`]+)`/g)].map(([, code = ""]) => code),
   );
-  const { codes, isInSource } = errorCodes();
-  expect(codes.size).toBeGreaterThan(150);
-  const missing = [...codes].filter(([code]) => !listed.includes(code));
-  expect(missing.map(([code, file]) => `${code} (${file})`)).toEqual([]);
-  expect(listed.filter((code, at) => !isInSource(code) || listed.indexOf(code) !== at)).toEqual([]);
+  expect(listed.toSorted()).toEqual([...libraryErrorCodes, ...commandErrorCodes].toSorted());
 });

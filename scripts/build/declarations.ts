@@ -30,8 +30,9 @@ const tsc = join(root, "node_modules", "typescript", "bin", "tsc");
 export const hasCompiler = existsSync(tsc);
 
 /**
- * Writes the declarations for the entry points, src/library, the options of `open` and the queue
- * limits to `folder`. These files refer to no others, so all other declarations are deleted.
+ * Writes the declarations for the entry points, src/library, the options of `open`, the error
+ * codes and the queue limits to `folder`. These files refer to no others, so all other declarations
+ * are deleted.
  */
 export function writeDeclarations(folder: string): void {
   const compiler = [process.execPath, tsc];
@@ -43,6 +44,7 @@ export function writeDeclarations(folder: string): void {
   if (exitCode !== 0) throw new Error(`tsc failed: ${stdout}`);
   const paths = [
     ...Object.values(entryPoints),
+    "base/error-codes",
     "operations/queues/queue-limits",
     "adapters/socket.io/emitter",
     "adapters/socket.io/options",

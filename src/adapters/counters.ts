@@ -7,12 +7,13 @@
  * which is never evicted, and which takes precedence if both exist. A full quota can refuse a new
  * lasting key, but never a window key, so a block that does not fit is stored in the window key.
  */
+
 import { createHash } from "node:crypto";
 import { idLimits } from "../base/ids.ts";
 import type { Boat } from "../library/boat.ts";
 import type { CallOptions } from "../library/calls.ts";
 import type { Entry } from "../library/entry.ts";
-import { BoatError } from "../library/errors.ts";
+import { BoatError, hasCode } from "../library/errors.ts";
 import type {
   Transaction,
   TxnCondition,
@@ -189,7 +190,7 @@ export class Counters {
     try {
       return await this.#send(transactionWith((value) => increment(lasting, value, ttlMs)));
     } catch (error) {
-      if (!(error instanceof BoatError) || error.code !== "store-full") throw error;
+      if (!(error instanceof BoatError) || !hasCode(error, "store-full")) throw error;
       const text = `${this.#adapter}: new blocks do not fit, so a flood can evict them like windows: ${error.message}`;
       if (!this.#hasWarned) warn(error.code as ForwardedErrorCode, text);
       this.#hasWarned = true;

@@ -5,7 +5,9 @@
  * Bugs throw assertion errors instead, and invalid input from the network is not treated as an
  * error.
  */
+
 import type { SuggestedCommand } from "./command-line.ts";
+import type { KnownErrorCode } from "./error-codes.ts";
 import { hideKeys } from "./safe-message.ts";
 
 export const exitCodes = {
@@ -40,7 +42,7 @@ export type Applied = "yes" | "no" | "unknown";
 
 export type OperatorErrorDetails = {
   /** A stable, machine-readable error code, such as `no-quorum`. */
-  readonly code: string;
+  readonly code: KnownErrorCode;
   readonly message: string;
   readonly reason: string;
   /** Possible fixes, best first. There must be at least one. */

@@ -10,6 +10,7 @@ import { formatBytes } from "../base/byte-size.ts";
 import { decodeUtf8, fromBinaryString } from "../base/bytes.ts";
 import { withFlags } from "../base/data-flag.ts";
 import { type ExitCode, exitCodes } from "../base/error.ts";
+import { forwardCode, type KnownErrorCode, type LibraryErrorCode } from "../base/error-codes.ts";
 import { formatSlowdown, slowdownAdvice } from "../machine/slowdown.ts";
 import { type Operation, type Reply, storeLimits, type TxnRefusal } from "../operations/command.ts";
 import { addedJobBytes } from "../operations/queues/indexed-keys.ts";
@@ -32,8 +33,8 @@ import { unrelatedStoreAdvice } from "./stores/known-store.ts";
 
 type ErrorRow = {
   /** The code that the library reports in `BoatError.code`. */
-  readonly library: string;
-  readonly commandLine: string;
+  readonly library: LibraryErrorCode;
+  readonly commandLine: KnownErrorCode;
   readonly exitCode: ExitCode;
   /** A suggested fix, worded so that it suits the library, the CLI and the gateways alike. */
   readonly advice?: string;
@@ -391,7 +392,7 @@ export function explainInvalid(problem: InvalidOperationReason, operation?: Oper
   const limit = invalidOperationReasons[problem];
   const size = operation === undefined ? null : actualSize(problem, operation);
   const reason = size === null ? limit : `${limit}; this one has ${size}`;
-  return { library: problem, commandLine: problem, exitCode: exitCodes.usage, reason };
+  return { library: forwardCode(problem), commandLine: problem, exitCode: exitCodes.usage, reason };
 }
 
 function actualSize(problem: InvalidOperationReason, operation: Operation): number | null {
@@ -413,9 +414,13 @@ export function classifyReply(reply: LocatedReply, operation?: Operation): Failu
   const fullGroup = findFullGroup(reply, operation);
   if (fullGroup !== null)
     return { ...errorTable["group-full"], reason: formatFullGroup(fullGroup) };
-  const code = "reason" in reply ? reply.reason : reply.kind;
+  const code = forwardCode("reason" in reply ? reply.reason : reply.kind);
   const rows: Readonly<Record<string, ErrorRow>> = errorTable;
-  const row = rows[code] ?? { library: code, commandLine: code, exitCode: negative };
+  const row: ErrorRow = rows[code] ?? {
+    library: forwardCode(code),
+    commandLine: code,
+    exitCode: negative,
+  };
   let advice =
     (reply.kind === "store-full" ? quotaAdvice[reply.resource] : undefined) ?? row.advice;
   if (advice !== undefined && reply.clusterFlags !== undefined)
@@ -524,4 +529,4 @@ const operationProblems: Readonly<Record<TxnRefusal, string>> = {
   "no-such-lease": "the lease does not exist; it may have expired or been revoked",
   "no-such-key": "the key does not exist",
   aborted: "it aborts the transaction",
-};
+} satisfies Partial<Record<LibraryErrorCode, string>>;

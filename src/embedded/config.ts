@@ -6,6 +6,7 @@
 import { type Address, isLoopback, isWildcard, parseAddress } from "../base/address.ts";
 import { describeValue } from "../base/describe-value.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
+import type { LibraryErrorCode } from "../base/error-codes.ts";
 import { isNodeId, type NodeId, nodeId } from "../base/ids.ts";
 import { defaultDatagramBytes } from "../base/network.ts";
 import {
@@ -105,7 +106,7 @@ function parseAddresses(list: unknown): readonly Address[] | null {
 const describeSetting = (value: unknown): string =>
   (value as Partial<Uncopyable> | null)?.description ?? describeValue(value);
 
-type Refuse = (rule: string, code?: string, ...suggestions: readonly string[]) => never;
+type Refuse = (rule: string, code?: LibraryErrorCode, ...suggestions: readonly string[]) => never;
 
 /**
  * Validates the options and returns the node's configuration. Reads the secret file and lists the

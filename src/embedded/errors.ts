@@ -6,6 +6,7 @@
 import { formatCommand, formatOptions } from "../base/command-line.ts";
 import { dataFlag, withDataFlag } from "../base/data-flag.ts";
 import type { Suggestion } from "../base/error.ts";
+import { forwardCode } from "../base/error-codes.ts";
 import { formatReferences } from "../base/references.ts";
 import { BoatError } from "../index.ts";
 import type { Failure } from "./messages.ts";
@@ -84,7 +85,7 @@ export function toBoatError(failure: Failure, folder: string): BoatError {
   const advice = suggestions.flatMap((suggestion) => formatSuggestion(suggestion, folder));
   const lines = [withOptionNames(`${message}: ${reason}`), ...advice.map((line) => `  - ${line}`)];
   return new BoatError(withDataFlag(lines.join("\n"), folder), {
-    code,
+    code: forwardCode(code),
     applied: "no",
   });
 }

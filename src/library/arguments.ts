@@ -8,6 +8,7 @@
 
 import { describeValue } from "../base/describe-value.ts";
 import { formatDuration } from "../base/duration.ts";
+import type { LibraryErrorCode } from "../base/error-codes.ts";
 import { isUint48, type Revision } from "../base/ids.ts";
 import { storeLimits } from "../operations/command.ts";
 import { isValidIncrement, isValidTtl } from "../operations/validation.ts";
@@ -19,7 +20,11 @@ import { decisionOf } from "./missing-values.ts";
 export type Argument = { readonly call: string; readonly name: string };
 
 /** @internal */
-export const argumentError = (rule: string, call?: string, code = "invalid-argument"): BoatError =>
+export const argumentError = (
+  rule: string,
+  call?: string,
+  code: LibraryErrorCode = "invalid-argument",
+): BoatError =>
   new BoatError(call === undefined ? rule : `${call}: ${rule}`, { code, applied: "no" });
 
 /** @internal */
@@ -149,11 +154,14 @@ export function checkOptions(
 }
 
 /** @internal Creates an error with a message such as "put: `ttlMs` must be …, not "5s"". */
-export const fieldError = ({ call, name }: Argument, rule: string, code?: string): BoatError =>
-  argumentError(`\`${name}\` must be ${rule}`, call, code);
+export const fieldError = (
+  { call, name }: Argument,
+  rule: string,
+  code?: LibraryErrorCode,
+): BoatError => argumentError(`\`${name}\` must be ${rule}`, call, code);
 
 /** @internal Creates the error for a required field that was not passed. */
-export const missingError = ({ call, name }: Argument, code?: string): BoatError =>
+export const missingError = ({ call, name }: Argument, code?: LibraryErrorCode): BoatError =>
   argumentError(`\`${name}\` is required`, call, code);
 
 /** @internal Creates the error for a string whose length in UTF-8 exceeds the limit in `rule`. */

@@ -11,7 +11,7 @@ import { checkFlag, checkOptions, checkRevision } from "./arguments.ts";
 import { withStack } from "./call-stack.ts";
 import { type Calls, type ReadOptions, readOptions } from "./calls.ts";
 import { entryOf } from "./entry.ts";
-import { BoatError, replyError, toRevision } from "./errors.ts";
+import { hasCode, replyError, toRevision } from "./errors.ts";
 import { checkLockNameLength, checkNameType } from "./holdings.ts";
 import { endError } from "./watch.ts";
 
@@ -158,10 +158,7 @@ async function readQueueAgain(calls: Calls, name: string, signal: AbortSignal): 
     try {
       return await readQueue(calls, name, { signal, timeoutMs: Number.POSITIVE_INFINITY });
     } catch (error) {
-      if (
-        !(error instanceof BoatError && ["revision-unavailable", "replaced"].includes(error.code))
-      )
-        throw error;
+      if (!hasCode(error, "revision-unavailable", "replaced")) throw error;
     }
   }
 }

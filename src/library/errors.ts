@@ -1,8 +1,10 @@
 /**
  * The library's error classes. Every error states whether the failed request may have taken effect.
  */
+
 import { withFlags } from "../base/data-flag.ts";
 import { describeValue } from "../base/describe-value.ts";
+import { forwardCode, type LibraryErrorCode } from "../base/error-codes.ts";
 import { isUint48, type Revision } from "../base/ids.ts";
 import { hideKeys, toSafeMessage } from "../base/safe-message.ts";
 import {
@@ -28,115 +30,7 @@ export type Applied = "no" | "unknown";
  * The error codes that the library reports, documented in docs/reference/errors.md. Future releases
  * may add more.
  */
-export type ErrorCode =
-  | "aborted"
-  | "absent"
-  | "bad-cluster-file"
-  | "bad-secret"
-  | "busy"
-  | "cannot-settle"
-  | "closed"
-  | "compacted"
-  | "condition-failed"
-  | "conflict"
-  | "count-out-of-range"
-  | "done"
-  | "group-full"
-  | "invalid-access"
-  | "invalid-address"
-  | "invalid-argument"
-  | "invalid-limit"
-  | "invalid-queue-step"
-  | "invalid-value"
-  | "job-cancelled"
-  | "job-failed"
-  | "job-lost"
-  | "job-pending"
-  | "job-suspect"
-  | "job-timeout"
-  | "job-unknown"
-  | "key-empty"
-  | "key-exists"
-  | "key-too-long"
-  | "lease-limit"
-  | "lease-lost"
-  | "lease-unknown"
-  | "level-too-low"
-  | "limit-out-of-range"
-  | "lock-lost"
-  | "name-empty"
-  | "no-answer"
-  | "no-leader"
-  | "no-such-key"
-  | "no-such-lease"
-  | "no-websocket"
-  | "not-acquired"
-  | "not-an-integer"
-  | "not-in-transaction"
-  | "not-permitted"
-  | "number-out-of-range"
-  | "out-of-range"
-  | "outcome-unknown"
-  | "range-too-large"
-  | "refused"
-  | "replaced"
-  | "reply-too-large"
-  | "request-too-large"
-  | "result-not-kept"
-  | "revision-unavailable"
-  | "schedule-stalled"
-  | "secret-exposed"
-  | "secret-unreadable"
-  | "store-full"
-  | "too-many-named-keys"
-  | "too-many-watches"
-  | "transaction-too-large"
-  | "ttl-out-of-range"
-  | "unknown-host"
-  | "unreachable"
-  | "value-not-json"
-  | "value-too-long"
-  | "wrong-secret"
-  // The remaining codes come from an embedded node.
-  | "backup-damaged"
-  | "backup-key-invalid"
-  | "backup-key-missing"
-  | "backup-key-wrong"
-  | "backup-of-other-store"
-  | "backup-target-failed"
-  | "backup-too-new"
-  | "bootstrap-disabled"
-  | "cannot-listen"
-  | "bootstrap-enabled"
-  | "conversion-required"
-  | "disk-failed"
-  | "disk-full"
-  | "folder-locked"
-  | "folder-lost"
-  | "folder-unusable"
-  | "join-refused"
-  | "journal-copied"
-  | "journal-rolled-back"
-  | "journal-unrepairable"
-  | "listen-required"
-  | "local-address"
-  | "log-damaged"
-  | "log-incompatible"
-  | "node-failed"
-  | "node-rejected"
-  | "not-a-peer"
-  | "peers-mismatch"
-  | "permission"
-  | "port-taken"
-  | "release-too-old"
-  | "secret-required"
-  | "several-stores"
-  | "snapshot-damaged"
-  | "snapshot-incompatible"
-  | "store-diverged"
-  | "wrong-folder"
-  | "wrong-id"
-  | (string & {});
+export type ErrorCode = LibraryErrorCode | (string & {});
 
 /**
  * The result of `BoatError.settle`: the final outcome of a request that may or may not have been
@@ -151,7 +45,7 @@ export type SettledOutcome = {
 
 /** @internal */
 export type BoatErrorDetails = {
-  readonly code: string;
+  readonly code: LibraryErrorCode;
   readonly applied: Applied;
   readonly cause?: unknown;
   readonly settle?: (() => Promise<SettledOutcome>) | undefined;
@@ -261,7 +155,12 @@ export class AddManyError extends BoatError {
       return { applied: this.doneCount > 0 };
     };
     const applied = doneCount + unknownCount === 0 ? "no" : "unknown";
-    super(`addMany: ${account}: ${cause.message}`, { code: cause.code, applied, cause, settle });
+    super(`addMany: ${account}: ${cause.message}`, {
+      code: forwardCode(cause.code),
+      applied,
+      cause,
+      settle,
+    });
     this.doneCount = doneCount;
     this.unknownCount = unknownCount;
     // `ids` is non-enumerable so that logging the error does not print up to 100,000 IDs.
@@ -322,7 +221,7 @@ export function closedError(closed?: AbortSignal, applied: Applied = "no"): Boat
   if (!(closed?.reason instanceof BoatError))
     return new BoatError("the client is closed", { code: "closed", applied });
   const { message, code, cause } = closed.reason;
-  return new BoatError(message, { code, applied, cause });
+  return new BoatError(message, { code: forwardCode(code), applied, cause });
 }
 
 const quotedLengthMax = 200;
@@ -349,7 +248,7 @@ export const conditionFailedError = (key: string, revision: number): ConditionFa
 
 /** @internal */
 export const invalidOperationError = (code: InvalidOperationReason): BoatError =>
-  new BoatError(invalidOperationReasons[code], { code, applied: "no" });
+  new BoatError(invalidOperationReasons[code], { code: forwardCode(code), applied: "no" });
 
 /** @internal Returns the number as a revision, or throws a BoatError if it is out of range. */
 export function toRevision(number: number): Revision {
@@ -457,5 +356,5 @@ export function requestError(
 }
 
 /** @internal */
-export const hasCode = (error: unknown, code: string): boolean =>
-  error instanceof BoatError && error.code === code;
+export const hasCode = (error: unknown, ...codes: readonly LibraryErrorCode[]): boolean =>
+  error instanceof BoatError && codes.includes(forwardCode(error.code));

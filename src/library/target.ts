@@ -12,6 +12,7 @@ import {
 } from "#environment";
 import { remoteFlags } from "../base/data-flag.ts";
 import { OperatorError } from "../base/error.ts";
+import { forwardCode } from "../base/error-codes.ts";
 import { errorTable } from "../client/failure.ts";
 import type { ClientTarget } from "../connection/client.ts";
 import {
@@ -228,7 +229,7 @@ function toBoatError(error: OperatorError): BoatError {
   const isUnreachable = code === commandLine;
   const hasTriedGateways = error.cause instanceof AggregateError;
   return new BoatError(`${message}: ${reason}${hasTriedGateways ? noConnectionHint : ""}`, {
-    code: isUnreachable ? library : code,
+    code: isUnreachable ? library : forwardCode(code),
     applied: "no",
     cause: error.cause ?? error,
   });

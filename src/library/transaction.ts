@@ -2,6 +2,7 @@
 
 import { emptyBytes } from "../base/bytes.ts";
 import { describeValue } from "../base/describe-value.ts";
+import { forwardCode } from "../base/error-codes.ts";
 import { idLimits } from "../base/ids.ts";
 import type { Committed } from "../connection/connection.ts";
 import {
@@ -338,7 +339,7 @@ function withTracedValues(transaction: Transaction<TracedStep>): Transaction<Any
 }
 
 const invalidError = (problem: InvalidOperationReason): BoatError =>
-  argumentError(invalidOperationReasons[problem], call, problem);
+  argumentError(invalidOperationReasons[problem], call, forwardCode(problem));
 
 /**
  * The running size of a transaction while it is encoded. Encoding stops as soon as a limit is

@@ -1,5 +1,6 @@
 /** Implements the client methods that write and delete keys. */
 
+import { forwardCode } from "../base/error-codes.ts";
 import { noRevision } from "../base/ids.ts";
 import { deleteInParts } from "../connection/pages.ts";
 import { removeQueueInSteps } from "../connection/queue-removal.ts";
@@ -337,7 +338,7 @@ export async function deleteLargeRange(
     const settle = async () => ({ ...(await error.settle()), applied: true });
     const text = `delete: ${deleted} keys were deleted; call again to delete the rest: ${error.message}`;
     throw new ErrorClass(text, {
-      code: error.code,
+      code: forwardCode(error.code),
       applied: "unknown",
       cause: error.cause,
       settle,

@@ -1,9 +1,11 @@
 /** Errors for an invalid command line. Each one suggests a correction. */
+
 import { exitCodes, OperatorError, type Suggestion } from "../../base/error.ts";
+import type { KnownErrorCode } from "../../base/error-codes.ts";
 
 /** Creates a usage error, for a mistake that is detected before anything is sent or written. */
 export function usageError(details: {
-  readonly code: string;
+  readonly code: KnownErrorCode;
   readonly message: string;
   readonly reason: string;
   readonly suggestions: readonly Suggestion[];

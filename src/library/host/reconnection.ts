@@ -2,17 +2,18 @@
  * Tells background tasks when the cluster can be reached again. A task that failed because of an
  * outage can then retry at once, instead of waiting for the rest of its backoff (retries.ts).
  */
+
 import type { Clock } from "../../base/clock.ts";
 import type { Connection } from "../../connection/connection.ts";
 import { readRevisionOperation } from "../../operations/command.ts";
-import { TimeoutError } from "../errors.ts";
+import { hasCode, TimeoutError } from "../errors.ts";
 
 /**
  * Other timeouts do not count, because they also occur while the leader is responding. They would
  * end every backoff immediately.
  */
 const isOutage = (error: unknown): boolean =>
-  error instanceof TimeoutError && (error.code === "unreachable" || error.code === "no-leader");
+  error instanceof TimeoutError && hasCode(error, "unreachable", "no-leader");
 
 /** @internal All tasks of a client share one read, which succeeds as soon as a leader responds. */
 export class Reconnection {

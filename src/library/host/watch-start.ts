@@ -1,12 +1,11 @@
 /** Starts the watch of a recipe that recovers by itself from a gap: a mirror or a subscription. */
 
-import { BoatError, TimeoutError } from "../errors.ts";
+import { hasCode, TimeoutError } from "../errors.ts";
 import type { Watch } from "../watch.ts";
 import { type Host, sleep } from "./host.ts";
 
 /** @internal Returns true if a watch has ended because the changes that it needs are gone. */
-export const isGap = (error: unknown): boolean =>
-  error instanceof BoatError && (error.code === "compacted" || error.code === "replaced");
+export const isGap = (error: unknown): boolean => hasCode(error, "compacted", "replaced");
 
 /**
  * @internal Waits until a node has started serving the watch, or the watch has met a gap. If

@@ -12,7 +12,7 @@ import { formatBackupMetrics, formatMetrics } from "../../diagnostics/metrics.ts
 import { untilAborted } from "../abort.ts";
 import { checkOptions, fieldError } from "../arguments.ts";
 import { abortError, type CallOptions, type Calls, callOptions } from "../calls.ts";
-import { BoatError, closedError } from "../errors.ts";
+import { BoatError, closedError, hasCode } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import { emptyRange } from "../range.ts";
 import { QueueMetrics, queueMetricLimits } from "./queue-metrics.ts";
@@ -84,7 +84,7 @@ export class Monitor {
       await this.#root.list(emptyRange, { ...options, limit: 1 });
       return { isOk: true, text: "[+]read ok\nserving check passed\n" };
     } catch (error) {
-      if (!(error instanceof BoatError) || error.code === "aborted") throw error;
+      if (!(error instanceof BoatError) || hasCode(error, "aborted")) throw error;
       const [problem] = error.message.split("\n");
       return { isOk: false, text: `[-]read failed: ${problem}\nserving check failed\n` };
     }

@@ -3,6 +3,7 @@
  * processes one page of jobs per step (store/queues/sweep.ts) and serves other requests between
  * steps.
  */
+import { forwardCode } from "../../base/error-codes.ts";
 import { removeQueueInSteps } from "../../connection/queue-removal.ts";
 import type { SweepStep, SweptReply } from "../../operations/queues/queue-operations.ts";
 import { checkOptions, checkValue } from "../arguments.ts";
@@ -201,7 +202,7 @@ export async function sumSteps(
     // already have changed jobs.
     const text = `${call}: at least ${count} jobs were processed; call again to process the rest: ${error.message}`;
     throw new (error.constructor as typeof BoatError)(text, {
-      code: error.code,
+      code: forwardCode(error.code),
       applied: "unknown",
       cause: error,
     });

@@ -228,7 +228,7 @@ async function retryOnTimeout<Result>(read: () => Promise<Result>): Promise<Resu
     try {
       return await read();
     } catch (error) {
-      if (!(error instanceof TimeoutError) || error.code === "refused") throw error;
+      if (!(error instanceof TimeoutError) || hasCode(error, "refused")) throw error;
     }
   }
 }

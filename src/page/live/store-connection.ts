@@ -3,6 +3,7 @@
  * channels over a WebSocket, or through HTTP requests to the gateway.
  */
 
+import type { LibraryErrorCode } from "../../base/error-codes.ts";
 import { Client, type ClientTarget } from "../../connection/client.ts";
 import type { Committed } from "../../connection/connection.ts";
 import { readsSchema, repliesSchema } from "../../gateway/read-batch.ts";
@@ -75,7 +76,7 @@ async function post(
   throw requestFailure(error.replace(/^nothing was changed: /, ""), { mayBeApplied, code });
 }
 
-const errorCodes: Readonly<Record<string, BoatError["code"]>> = {
+const errorCodes: Readonly<Record<string, LibraryErrorCode>> = {
   denied: "not-permitted",
   "not-permitted": "not-permitted",
   "level-too-low": "level-too-low",

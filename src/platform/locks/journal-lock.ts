@@ -81,7 +81,7 @@ export function nodeLockedError(
     code: "folder-locked",
     exitCode: exitCodes.environment,
     effect: "nothing was changed",
-  };
+  } as const;
   if (holder.kind === "running") {
     const { pid } = holder;
     return new OperatorError({

@@ -21,6 +21,7 @@ import { expiryOf } from "../../../backup/saved-expiry.ts";
 import { Spool } from "../../../backup/spool.ts";
 import { concat, emptyBytes } from "../../../base/bytes.ts";
 import { appliedState, errorMessage, exitCodes, OperatorError } from "../../../base/error.ts";
+import type { KnownErrorCode } from "../../../base/error-codes.ts";
 import { putOperation } from "../../../operations/command.ts";
 import { isPlausibleRevision } from "../../../operations/revision-jump.ts";
 import { validateOperation } from "../../../operations/validation.ts";
@@ -408,7 +409,7 @@ function validatePut(
 }
 
 const invalidFileError = (details: {
-  readonly code: string;
+  readonly code: KnownErrorCode;
   readonly message: string;
   readonly reason: string;
   readonly suggestions: readonly string[];

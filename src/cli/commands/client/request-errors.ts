@@ -11,6 +11,7 @@ import { unreachable } from "../../../base/assert.ts";
 import type { SuggestedCommand } from "../../../base/command-line.ts";
 import { formatDuration } from "../../../base/duration.ts";
 import { exitCodes, OperatorError, type Suggestion } from "../../../base/error.ts";
+import type { KnownErrorCode } from "../../../base/error-codes.ts";
 import { noRevision } from "../../../base/ids.ts";
 import {
   cacheAdvice,
@@ -44,7 +45,7 @@ type FailedRequest = OperationRequest & OperationScope;
 type Rejected = Extract<RequestResult, { kind: "rejected" }>;
 
 type Explanation = {
-  readonly code: string;
+  readonly code: KnownErrorCode;
   readonly reason: string;
   readonly suggestions: readonly Suggestion[];
 };

@@ -11,7 +11,12 @@ import {
   keyJson,
   toBinaryString,
 } from "../../../base/bytes.ts";
-import { exitCodes, OperatorError, type Suggestion } from "../../../base/error.ts";
+import {
+  exitCodes,
+  OperatorError,
+  type OperatorErrorDetails,
+  type Suggestion,
+} from "../../../base/error.ts";
 import { formatSexp } from "../../../base/sexpr.ts";
 import {
   createNamedKey,
@@ -426,7 +431,7 @@ const noRightsError = (): OperatorError =>
   });
 
 const negativeError = (
-  details: Record<"code" | "message" | "reason", string>,
+  details: Pick<OperatorErrorDetails, "code" | "message" | "reason">,
   suggestion: Suggestion,
 ): OperatorError =>
   new OperatorError({

@@ -2,6 +2,7 @@
  * Runs one attempt of a job. The handler runs inside a transaction whose commit also completes the
  * job. If the handler throws, the job is retried, snoozed or moved to the failed jobs.
  */
+import { forwardCode } from "../../../base/error-codes.ts";
 import { BoatError } from "../../errors.ts";
 import { callAfter, callOnAbort, type Host, sleep } from "../../host/host.ts";
 import { markAbsolute } from "../../namespace.ts";
@@ -347,7 +348,7 @@ export class JobRun {
     const taken = this.#taken;
     if (count >= conflictsMax)
       throw new BoatError(`${count} runs could not commit; in the last one, ${error.message}`, {
-        code: error.code,
+        code: forwardCode(error.code),
         applied: "no",
       });
     reports.onSetback(error, taken, "will run again after a conflict");

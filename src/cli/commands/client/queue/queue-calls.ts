@@ -2,7 +2,9 @@
  * Helpers shared by the `client queue` commands. The helpers call the queue library, convert
  * library errors to command-line errors, and check that a queue exists.
  */
+
 import { exitCodes, OperatorError } from "../../../../base/error.ts";
+import { forwardCode } from "../../../../base/error-codes.ts";
 import { findJsonError } from "../../../../base/json-text.ts";
 import type { Requests } from "../../../../library/calls.ts";
 import { BoatError } from "../../../../library/errors.ts";
@@ -44,7 +46,8 @@ export function withKeyCalls(
       );
     } catch (error) {
       if (!(error instanceof BoatError)) throw error;
-      const { code, message: reason } = error;
+      const code = forwardCode(error.code);
+      const reason = error.message;
       if (error instanceof OutpacedError)
         throw new OperatorError({
           code,
