@@ -60,7 +60,6 @@ export type { JobDefaults, JobOptions, JobRules, JobTime } from "./library/queue
 export type { AsJson, JobInput } from "./library/queue/json-types.ts";
 export type { PauseOptions } from "./library/queue/pauses.ts";
 export type { FailedSelection, Queue } from "./library/queue/queue.ts";
-export type { QueueCounts, QueueSummary } from "./library/queue/queue-admin.ts";
 export type { GroupInfo, GroupListOptions } from "./library/queue/queue-groups.ts";
 export type {
   BlockedBy,
@@ -68,6 +67,7 @@ export type {
   QueueLimits,
   SetLimitsOptions,
 } from "./library/queue/queue-limits.ts";
+export type { QueueCounts, QueueSummary } from "./library/queue/queue-summary.ts";
 export type { ScheduleTiming } from "./library/queue/schedule-times.ts";
 export type { Overlap, RepeatOptions, Schedule } from "./library/queue/schedules.ts";
 export type { QueueOf, TxJobOptions } from "./library/queue/tx-jobs.ts";

@@ -73,7 +73,7 @@ import {
 } from "./namespace.ts";
 import type { QueueOptions } from "./queue/add-jobs.ts";
 import { Queue } from "./queue/queue.ts";
-import { queueNames } from "./queue/queue-admin.ts";
+import { queueNames } from "./queue/queue-summary.ts";
 import * as queues from "./queue-requests.ts";
 import type { Range } from "./range.ts";
 import type { HistoryOptions, ListOptions, PagesOptions, Version } from "./reads.ts";

@@ -10,14 +10,14 @@ import type { QueueTotals } from "../../operations/queues/queue-totals.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import { jobStates } from "../queue/job-types.ts";
 import { keysOfQueue } from "../queue/jobs.ts";
+import { blockedByOfCause } from "../queue/queue-limits.ts";
+import { pageOfQueues } from "../queue/queue-names.ts";
 import {
   type QueueSummary,
   readCrashes,
   readTotals,
   summarizeQueue,
-} from "../queue/queue-admin.ts";
-import { blockedByOfCause } from "../queue/queue-limits.ts";
-import { pageOfQueues } from "../queue/queue-names.ts";
+} from "../queue/queue-summary.ts";
 import { listSchedules, type Schedule } from "../queue/schedules.ts";
 
 export const queueMetricLimits = {

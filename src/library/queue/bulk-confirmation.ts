@@ -26,21 +26,19 @@ import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
 import { type BulkChange, changeJobs, countSelected, sumSteps } from "./bulk-changes.ts";
 import { transactOnJobs } from "./exact-times.ts";
 import { signalStep } from "./job-changes.ts";
-import { checkSelector, type Selection } from "./job-selector.ts";
+import { type ConfirmedChange, checkSelector, type Selection } from "./job-selector.ts";
 import { dueOfQueued, type JobState } from "./job-types.ts";
 import { deleteId, parseJob, presentRevision, type QueueKeys } from "./jobs.ts";
-import { describeSelection } from "./queue-texts.ts";
+import { describeSelection, formatJobCount } from "./queue-texts.ts";
 import { msUntil, type QueueTime, queuedRanges, readQueueTime } from "./queue-time.ts";
 import { listSchedules, removeUnchangedSchedule } from "./schedules.ts";
 
-type Confirmation = {
+/** @internal */
+export type Confirmation = {
   /** Asks about the described jobs, and throws if the user declines. */
   readonly ask: (jobs: string) => Promise<void>;
   readonly onProgress: (jobs: number) => void;
 };
-
-/** @internal The numbers of jobs that the question named, that were changed, and that still match. */
-export type ConfirmedChange = Readonly<Record<"asked" | "changed" | "spared", number>>;
 
 /** @internal Asks once, and then changes the jobs that the question covered. Asks nothing if no job matches. */
 export async function changeConfirmedJobs(
@@ -79,7 +77,7 @@ export async function removeConfirmedQueue(
   for (const change of allJobs.toReversed())
     parts.unshift(await CoveredJobs.read(root, keys, change));
   const asked = parts.reduce((sum, { count }) => sum + count, 0);
-  await ask(countOf(asked));
+  await ask(formatJobCount(asked));
   await Promise.all(schedules.map((one) => removeUnchangedSchedule(root, keys, one)));
   let changed = 0;
   for (const part of parts) changed += await part.change((jobs) => onProgress(changed + jobs));
@@ -276,17 +274,3 @@ class CoveredJobs {
     ];
   }
 }
-
-/** @internal Describes the result, such as "2 of 3 jobs cancelled; left alone 1 job that …". */
-export function describeConfirmed(
-  { asked, changed, spared }: ConfirmedChange,
-  done: string,
-): string {
-  const jobs =
-    changed === asked ? countOf(changed) : `${changed.toLocaleString("en")} of ${countOf(asked)}`;
-  if (spared === 0) return `${jobs} ${done}`;
-  return `${jobs} ${done}; left alone ${countOf(spared)} that arrived or changed after the question`;
-}
-
-const countOf = (jobs: number): string =>
-  `${jobs.toLocaleString("en")} ${jobs === 1 ? "job" : "jobs"}`;

@@ -41,6 +41,9 @@ export type Selection = {
   readonly olderThanMs: number | undefined;
 };
 
+/** @internal The numbers of jobs that the question named, that were changed, and that still match. */
+export type ConfirmedChange = Readonly<Record<"asked" | "changed" | "spared", number>>;
+
 /** @internal What a bulk call does, and to which jobs. */
 export type Sweep = {
   readonly action: "count" | "delete" | "retry";

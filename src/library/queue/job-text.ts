@@ -1,15 +1,16 @@
 /**
- * A job's data as the JSON text that an operator types, copies or corrects on the command line or
- * in the web UI. Text that cannot be stored exactly is refused, because rounding could silently
- * change an ID or an amount.
+ * A job as an operator types, copies or corrects it on the command line or in the web UI: its data
+ * as JSON text, and the options of a copy. Text that cannot be stored exactly is refused, because
+ * rounding could silently change an ID or an amount.
  */
+
 import { decodeUtf8, fromBinaryString } from "../../base/bytes.ts";
 import { errorMessage } from "../../base/error.ts";
 import { jsonToken } from "../../base/json-token.ts";
 import { RecordFields } from "../../operations/queues/job-record.ts";
 import { BoatError, shorten } from "../errors.ts";
 import type { StoredJob } from "./job-types.ts";
-import { parseJob } from "./jobs.ts";
+import { type JobOptions, type JobRecord, nameOf, parseJob } from "./jobs.ts";
 
 const dataError = (message: string): BoatError =>
   new BoatError(message, { code: "value-not-json", applied: "no" });
@@ -55,4 +56,15 @@ export function parseDataText(text: string, original?: string): unknown {
     throw dataError(`the number ${shorten(token)} ${problem}; put it in double quotes`);
   }
   return data;
+}
+
+/**
+ * @internal Returns the options that a copy of a job inherits. A copy has its own ID and due time,
+ * and does not belong to a schedule. It has no coalescing key either, because its old data would
+ * replace the newer data of the job that is waiting with that key.
+ */
+export function inheritedOptions(record: JobRecord): JobOptions {
+  const { priority, group, attempts, keepFailedMs } = record;
+  const keepIdMs = record.isRecent ? undefined : record.keepIdMs;
+  return { name: nameOf(record), priority, group, attempts, keepIdMs, keepFailedMs } as JobOptions;
 }

@@ -1,215 +1,313 @@
 /**
- * Administrative queries: listing queues, and counting and summarizing their jobs. Used by both
- * `Queue` and the `client queue` command.
+ * The object through which the command line and the web UI inspect and manage a queue. Unlike `Queue`,
+ * it needs only `KeyCalls`, which both provide on top of their own requests.
+ *
+ * Besides this file, they import only queue-texts.ts and job-text.ts from this folder.
  */
-
-import { keyAfterQueue, queuesPrefix } from "../../operations/queues/names-in-keys.ts";
-import { parseQueueKey, prefixOfRank } from "../../operations/queues/queue-keys.ts";
-import { decodeLimits } from "../../operations/queues/queue-limits.ts";
-import type { GroupsReply } from "../../operations/queues/queue-operations.ts";
-import {
-  decodeCrashes,
-  decodeTotals,
-  type QueueTotals,
-} from "../../operations/queues/queue-totals.ts";
-import { checkOptions } from "../arguments.ts";
-import { type CallOptions, callOptions, type ReadOptions } from "../calls.ts";
-import { encodeKey } from "../entry.ts";
+import type { Advice } from "../../base/command-line.ts";
+import type { FullGroup } from "../../client/failure.ts";
+import { parseGroup, queuesPrefix } from "../../operations/queues/names-in-keys.ts";
+import { systemRandom } from "../../platform/system.ts";
+import type { Host } from "../host/host.ts";
 import type { KeyCalls } from "../key-calls.ts";
-import type { Range } from "../range.ts";
-import { atOneRevision } from "../reads.ts";
-import { checkSelectedGroup, type GroupSelector } from "./job-selector.ts";
-import { dueOfQueued } from "./job-types.ts";
-import { countCompleted, presentRevision, type QueueCalls, type QueueKeys } from "./jobs.ts";
-import { readPause } from "./pauses.ts";
-import { readGroup } from "./queue-groups.ts";
+import type { Scheduled } from "../transaction.ts";
 import {
-  type BlockCause,
-  type BlockedBy,
-  blockedByOfCause,
-  findBlocker,
-  type QueueLimits,
-} from "./queue-limits.ts";
-import { msUntil, type QueueTime, queuedRanges, readQueueTime } from "./queue-time.ts";
+  type BulkChange,
+  type BulkOptions,
+  changeJobs,
+  removeQueue,
+  resolveJobs,
+} from "./bulk-changes.ts";
+import {
+  type Confirmation,
+  changeConfirmedJobs,
+  removeConfirmedQueue,
+} from "./bulk-confirmation.ts";
+import { type FailedOptions, failedRecords } from "./failed-jobs.ts";
+import { GroupLimitReader } from "./full-groups.ts";
+import { cancelJob, rescheduleJob } from "./job-changes.ts";
+import { type JobList, type JobListOptions, listJobs } from "./job-list.ts";
+import { getJob, getStoredJob, readJobInfo } from "./job-lookup.ts";
+import type { ConfirmedChange, GroupSelector } from "./job-selector.ts";
+import type { JobInfo, StoredJob } from "./job-types.ts";
+import {
+  type JobOptions,
+  type JobRecord,
+  keysOfQueue,
+  newJob,
+  type QueueCalls,
+  type QueueKeys,
+} from "./jobs.ts";
+import { type ManualRun, retryWithData, runSchedule } from "./manual-jobs.ts";
+import { type PauseOptions, type PauseState, pause, readPause, resume } from "./pauses.ts";
+import {
+  describeFillingQueue,
+  explainFullStore,
+  type GroupInfo,
+  type GroupListOptions,
+  listGroups,
+  type QueueSpace,
+  readGroup,
+  readLargestQueue,
+} from "./queue-groups.ts";
+import { type LimitChanges, mergeLimits, type QueueLimits, readLimits } from "./queue-limits.ts";
+import { pageOfQueues, type QueueNames, queueExists } from "./queue-names.ts";
+import { readStalls, type Stalls } from "./queue-stalls.ts";
+import { type ExplainedQueue, explainQueue, queueNames } from "./queue-summary.ts";
+import {
+  definitionOf,
+  listSchedules,
+  removeSchedule,
+  removeUnchangedSchedule,
+  type Schedule,
+} from "./schedules.ts";
+import { cancelShownJob, resolveShownJob, startShownJob } from "./shown-jobs.ts";
+import { listSuspects, type Suspects } from "./suspects.ts";
 
-/** The number of jobs in each state, counted at a single point in time. */
-export type QueueCounts = {
-  /** Jobs that are due but have not started. A limit or a pause may be holding them back. */
-  readonly waiting: number;
-  /** Jobs whose delay or retry backoff has not passed yet. */
-  readonly delayed: number;
-  /**
-   * Jobs that a worker has claimed. This includes the jobs of a dead worker until another worker
-   * requeues them.
-   */
-  readonly running: number;
-  readonly failed: number;
+export { toFailedJob } from "./failed-jobs.ts";
+export {
+  type BulkCall,
+  checkSelectedGroup,
+  type JobSelector,
+  selectableStates,
+} from "./job-selector.ts";
+export { type JobState, jobStates } from "./job-types.ts";
+export type { QueueSummary } from "./queue-summary.ts";
+export { noSuspects } from "./suspects.ts";
+export type {
+  BulkChange,
+  ExplainedQueue,
+  GroupInfo,
+  JobInfo,
+  JobOptions,
+  JobRecord,
+  PauseState,
+  QueueLimits,
+  QueueNames,
+  QueueSpace,
+  Schedule,
+  Stalls,
+  StoredJob,
+  Suspects,
 };
 
-/** The result of `summary`: the job counts plus other details that are useful for a dashboard. */
-export type QueueSummary = QueueCounts & {
-  /** The number of completed jobs that are still retained. */
-  readonly completed: number;
-  readonly isPaused: boolean;
-  /** When the queue's pause ends, in Unix milliseconds. Present only for a pause with `forMs`. */
-  readonly pausedUntil?: number;
-  /**
-   * Milliseconds since the oldest waiting job became due, or 0 if no job is waiting. The value can
-   * be an underestimate, because it is based on only some of the jobs. Among jobs with a priority,
-   * only the highest and lowest priorities are considered. In each group, only the next job is
-   * considered.
-   */
-  readonly oldestWaitingMs: number;
-  /** The queue's limits, if it has any. */
-  readonly limits?: QueueLimits;
-  /**
-   * The reason why no job can start. Present only if there are waiting jobs and all of them are
-   * blocked.
-   */
-  readonly blockedBy?: BlockedBy;
+/** @internal A validated job. `add` returns false if the queue already has a job with its ID. */
+export type NewJob = {
+  readonly id: string;
+  readonly bytes: number;
+  readonly add: () => Promise<boolean>;
 };
 
-/**
- * @internal Returns the queue names that start with `prefix`, in sorted order. Reads at most one
- * page of keys per queue, no matter how many jobs the queue holds.
- */
-export async function queueNames(
-  boat: KeyCalls,
-  prefix: string,
-  options: CallOptions,
-): Promise<string[]> {
-  checkOptions(options, callOptions, "queues");
-  const names = new Set<string>();
-  for (let from = ""; ;) {
-    const range = { prefix: queuesPrefix + prefix, from };
-    const page = await boat.list(range, { ...options, keysOnly: true, limit: 200 });
-    const found = page.map(({ key }) => parseQueueKey(key)?.queue);
-    for (const name of found) if (name?.startsWith(prefix)) names.add(name);
-    if (!page.hasMore) return [...names].sort();
-    const next =
-      found.at(-1) === undefined ? `${page.at(-1)!.key}\0` : keyAfterQueue(found.at(-1)!);
-    // A key that is not valid UTF-8 cannot be used as the start of a range, so stop if the scan
-    // makes no progress.
-    if (next === from) return [...names].sort();
-    from = next;
+/** @internal */
+export class QueueAdmin {
+  readonly name: string;
+  readonly #root: KeyCalls;
+  readonly #calls: QueueCalls;
+  readonly #keys: QueueKeys;
+
+  static names(root: KeyCalls, prefix: string): Promise<string[]> {
+    return queueNames(root, prefix, {});
   }
-}
 
-/** @internal */
-export async function countJobs(
-  boat: KeyCalls,
-  keys: QueueKeys,
-  selected: GroupSelector & CallOptions,
-): Promise<QueueCounts> {
-  checkOptions(selected, ["group", ...callOptions], "counts");
-  const { group: _group, ...options } = selected;
-  const group = checkSelectedGroup(selected, "counts");
-  if (group !== undefined) {
-    const { waiting, delayed, running, failed } = await readGroup(boat, keys, group, options);
-    return { waiting, delayed, running, failed };
+  static pageOfNames(
+    root: KeyCalls,
+    page: Parameters<typeof pageOfQueues>[1],
+  ): Promise<QueueNames> {
+    return pageOfQueues(root, page, {});
   }
-  return (await atOneRevision({}, () => readCounts(boat, keys, keys.failed, options))).counts;
-}
 
-/** The result leaves out the expired jobs under `prefix`. */
-async function readCounts(boat: KeyCalls, keys: QueueKeys, prefix: string, options: CallOptions) {
-  const at = await presentRevision(boat, prefix, options);
-  const now = await readQueueTime(boat, keys, options);
-  const count = async (...ranges: Range[]): Promise<number> => {
-    const counts = await Promise.all(ranges.map((range) => boat.count(range, { ...options, at })));
-    return counts.reduce((sum, one) => sum + one);
-  };
-  const {
-    plain,
-    ready,
-    unsorted,
-    groupedReady,
-    groupedUnsorted,
-    delayed: later,
-  } = queuedRanges(keys, now);
-  const [waiting, delayed, running, failed] = await Promise.all([
-    count(...plain, ready, unsorted, groupedReady, groupedUnsorted),
-    count(...later),
-    count({ prefix: keys.anyRunning }),
-    count({ prefix: keys.failed }),
-  ]);
-  return { counts: { waiting, delayed, running, failed }, at, now };
-}
+  static suspectsOfAll(root: KeyCalls): Promise<Suspects> {
+    return listSuspects(root, queuesPrefix);
+  }
 
-/** @internal */
-export async function summarizeQueue(
-  calls: QueueCalls,
-  keys: QueueKeys,
-  options: CallOptions,
-): Promise<QueueSummary> {
-  const { cause: _cause, ...summary } = await explainQueue(calls, keys, options);
-  return summary;
-}
+  /** Throws if the name is invalid. The queue does not have to exist. */
+  constructor(root: KeyCalls, name: string) {
+    this.name = name;
+    this.#root = root;
+    this.#calls = { root, unixMs: Date.now };
+    this.#keys = keysOfQueue(name);
+  }
 
-/** @internal A summary with the exact cause behind its `blockedBy`, for output that people read. */
-export type ExplainedQueue = QueueSummary & { readonly cause: BlockCause | undefined };
+  // The queue
 
-/** @internal */
-export async function explainQueue(
-  calls: QueueCalls,
-  keys: QueueKeys,
-  options: CallOptions,
-): Promise<ExplainedQueue> {
-  checkOptions(options, callOptions, "summary");
-  return await atOneRevision({}, async () => {
-    const { root } = calls;
-    const { counts, at, now } = await readCounts(root, keys, keys.all, options);
-    const read = { ...options, at };
-    const query = { topic: "groups", prefix: encodeKey(keys.all), limit: 1 } as const;
-    const groups = counts.waiting === 0 ? null : await root.queryQueue(query, options);
-    const [completed, pause, stored, oldestWaitingMs] = await Promise.all([
-      countCompleted(root, keys, read),
-      readPause(root, keys, undefined, read),
-      root.get(keys.limits, read),
-      groups === null ? 0 : oldestWaiting(root, { keys, now, groups }, read),
-    ]);
-    const limits = decodeLimits(stored?.bytes);
-    const cause =
-      groups === null
-        ? undefined
-        : await findBlocker(root, { ...counts, ...pause, keys, limits, now, groups }, read);
-    return {
-      ...counts,
-      completed,
-      ...pause,
-      oldestWaitingMs,
-      ...(stored === null ? {} : { limits }),
-      ...(cause === undefined ? {} : { blockedBy: blockedByOfCause[cause] }),
-      cause,
+  exists(): Promise<boolean> {
+    return queueExists(this.#root, this.name, {});
+  }
+
+  summary(): Promise<ExplainedQueue> {
+    return explainQueue(this.#calls, this.#keys, {});
+  }
+
+  stalls(): Promise<Stalls> {
+    return readStalls(this.#root, this.#keys);
+  }
+
+  space(): Promise<QueueSpace | null> {
+    return readLargestQueue(this.#root, this.#keys.all);
+  }
+
+  suspects(): Promise<Suspects> {
+    return listSuspects(this.#root, this.#keys.all);
+  }
+
+  limits(): Promise<QueueLimits> {
+    return readLimits(this.#calls, this.#keys, {});
+  }
+
+  /** `checkCurrent` is called with the limits that are about to be changed, and throws to refuse. */
+  mergeLimits(
+    changes: LimitChanges,
+    checkCurrent?: (limits: QueueLimits) => Promise<void>,
+  ): Promise<QueueLimits> {
+    return mergeLimits(this.#calls, this.#keys, changes, {}, checkCurrent);
+  }
+
+  pauseState(group: string | undefined): Promise<PauseState> {
+    return readPause(this.#root, this.#keys, group, {});
+  }
+
+  pause(options: PauseOptions): Promise<void> {
+    return pause(this.#calls, this.#keys, options);
+  }
+
+  resume(selector: GroupSelector): Promise<void> {
+    return resume(this.#calls, this.#keys, selector);
+  }
+
+  remove(options: BulkOptions): Promise<number> {
+    return removeQueue(this.#root, this.#keys, options);
+  }
+
+  removeConfirmed(confirmation: Confirmation): ReturnType<typeof removeConfirmedQueue> {
+    return removeConfirmedQueue(this.#root, this.#keys, confirmation);
+  }
+
+  // Groups
+
+  groups(options: GroupListOptions): Promise<GroupInfo[]> {
+    return listGroups(this.#root, this.#keys, options);
+  }
+
+  group(name: string): Promise<GroupInfo> {
+    return readGroup(this.#root, this.#keys, name, {});
+  }
+
+  async pausedGroups(limit: number): Promise<{ names: string[]; hasMore: boolean }> {
+    const prefix = this.#keys.pausedGroup;
+    const pauses = await this.#root.list({ prefix }, { keysOnly: true, limit });
+    const names = pauses.map(({ key }) => parseGroup(key.slice(prefix.length)));
+    return { names, hasMore: pauses.hasMore };
+  }
+
+  // Reading jobs
+
+  jobs(options: JobListOptions): Promise<JobList> {
+    return listJobs(this.#calls, this.#keys, options);
+  }
+
+  failedRecords(options: FailedOptions): Promise<JobRecord[]> {
+    return failedRecords(this.#root, this.#keys, options);
+  }
+
+  job(id: string): Promise<JobInfo | null> {
+    return getJob(this.#calls, this.#keys, id, {});
+  }
+
+  storedJob(id: string): Promise<StoredJob | null> {
+    return getStoredJob(this.#root, this.#keys, id, {});
+  }
+
+  infoOf(job: StoredJob): Promise<JobInfo> {
+    return readJobInfo(this.#calls, this.#keys, job, {});
+  }
+
+  // Changing one job. The result is false if the job is missing or in another state.
+
+  newJob(data: unknown, options: JobOptions): NewJob {
+    const host = { random: systemRandom(), unixMs: Date.now };
+    const producer = { host, keys: this.#keys, defaults: {} };
+    const { id, step, bytes } = newJob(producer, { data, call: "add" }, options);
+    const add = async (): Promise<boolean> => {
+      const { results } = await this.#root.txn({ do: [step] });
+      return (results[0] as Scheduled).entries.length > 0;
     };
-  });
-}
+    return { id, bytes, add };
+  }
 
-/** @internal */
-export const readTotals = async (root: KeyCalls, keys: QueueKeys): Promise<QueueTotals> =>
-  decodeTotals((await root.get(keys.totals))?.bytes);
+  cancel(id: string): Promise<boolean> {
+    return cancelJob(this.#calls, this.#keys, id, {});
+  }
 
-/** @internal */
-export const readCrashes = async (root: KeyCalls, keys: QueueKeys): Promise<number> =>
-  decodeCrashes((await root.get(keys.crashes))?.bytes);
+  reschedule(id: string, delayMs: number): Promise<boolean> {
+    return rescheduleJob(this.#calls, this.#keys, id, { delayMs });
+  }
 
-async function oldestWaiting(
-  root: KeyCalls,
-  {
-    keys,
-    now,
-    groups,
-  }: { readonly keys: QueueKeys; readonly now: QueueTime; readonly groups: GroupsReply },
-  at: ReadOptions,
-): Promise<number> {
-  const edge = async (range: Range, reverse = false): Promise<string | undefined> =>
-    (await root.list(range, { ...at, limit: 1, keysOnly: true, reverse }))[0]?.key;
-  const { plain, ready, unsorted, groupedUnsorted } = queuedRanges(keys, now);
-  const firsts = await Promise.all([
-    ...[...plain, ready, unsorted, groupedUnsorted].map((range) => edge(range)),
-    edge(ready, true).then((key) => key && edge({ prefix: prefixOfRank(keys, key) })),
-  ]);
-  // Skip due times of 0, which workers at feature level 2 assigned when they requeued a job.
-  const dues = firsts.flatMap((key) => (key && dueOfQueued(keys, key)) || []);
-  return Math.max(groups.oldestWaitingMs, ...dues.map((due) => -msUntil(due, now)));
+  async resolve(call: "retry" | "discard", id: string): Promise<boolean> {
+    return (await resolveJobs(this.#root, this.#keys, { call, target: id }, {})) > 0;
+  }
+
+  retryWithData(job: StoredJob, text: string): Promise<boolean> {
+    return retryWithData(this.#calls, this.#keys, { job, text });
+  }
+
+  cancelShown(shown: JobInfo): Promise<boolean> {
+    return cancelShownJob(this.#calls, this.#keys, shown);
+  }
+
+  startShown(shown: JobInfo): Promise<boolean> {
+    return startShownJob(this.#calls, this.#keys, shown);
+  }
+
+  resolveShown(call: "retry" | "discard", shown: JobInfo): Promise<boolean> {
+    return resolveShownJob(this.#calls, this.#keys, { call, shown });
+  }
+
+  // Changing many jobs
+
+  change(change: BulkChange, options: BulkOptions): Promise<number> {
+    return changeJobs(this.#root, this.#keys, change, options);
+  }
+
+  changeConfirmed(change: BulkChange, confirmation: Confirmation): Promise<ConfirmedChange> {
+    return changeConfirmedJobs(this.#root, this.#keys, change, confirmation);
+  }
+
+  // Schedules
+
+  schedules(page?: { readonly from: string; readonly limit: number }): Promise<Schedule[]> {
+    return listSchedules(this.#calls, this.#keys, {}, page);
+  }
+
+  /** Returns whether a schedule has another definition than when it was shown. */
+  async isRedefined(shown: Schedule): Promise<boolean> {
+    const [current] = await this.schedules({ from: shown.name, limit: 1 });
+    return current?.name === shown.name && definitionOf(current) !== definitionOf(shown);
+  }
+
+  runSchedule(name: string): Promise<ManualRun> {
+    return runSchedule({ ...this.#calls, random: systemRandom() }, this.#keys, name);
+  }
+
+  removeSchedule(name: string): Promise<boolean> {
+    return removeSchedule(this.#calls, this.#keys, name, {});
+  }
+
+  removeShownSchedule(shown: Schedule): ReturnType<typeof removeUnchangedSchedule> {
+    return removeUnchangedSchedule(this.#root, this.#keys, shown);
+  }
+
+  // Explaining a rejected job
+
+  explainFullGroup(full: FullGroup): Promise<string> {
+    return new GroupLimitReader(this.#calls).explain(full);
+  }
+
+  adviceForFullStore(): Promise<Advice> {
+    return describeFillingQueue(this.#calls, this.#keys);
+  }
+
+  /** Adds that advice to the message of a library's "store-full" error. */
+  explainFullStore(error: unknown, clusterFlags: NonNullable<Host["clusterFlags"]>): Promise<void> {
+    return explainFullStore({ ...this.#calls, clusterFlags }, this.#keys, error);
+  }
 }

@@ -6,8 +6,6 @@
 import { formatDue } from "../../operations/queues/timed-steps.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { QueueKeys } from "./jobs.ts";
-import type { BlockCause } from "./queue-limits.ts";
-import { blockTexts } from "./queue-texts.ts";
 import { readQueueTime } from "./queue-time.ts";
 
 /** A live worker has done its work by then. */
@@ -36,25 +34,4 @@ export async function readStalls(root: KeyCalls, keys: QueueKeys): Promise<Stall
     countOverdue([keys.running, keys.groupedRunning], now.cluster),
   ]);
   return { overdueSchedules, abandonedJobs };
-}
-
-/** @internal Explains each kind of overdue work in one or two sentences. */
-export function describeStalls({ overdueSchedules, abandonedJobs }: Stalls): string[] {
-  const schedules = overdueSchedules === 1 ? "schedule is" : "schedules are";
-  const jobs = abandonedJobs === 1 ? "job has lost its" : "jobs have lost their";
-  return [
-    overdueSchedules > 0 &&
-      `${overdueSchedules.toLocaleString("en")} ${schedules} overdue. Workers add a schedule's jobs, and no worker has done so.`,
-    abandonedJobs > 0 &&
-      `${abandonedJobs.toLocaleString("en")} running ${jobs} worker, whose lease has expired. No worker has taken over.`,
-  ].filter((text) => text !== false);
-}
-
-/** @internal Returns the short reason why a queue stands still, or undefined if it does not. */
-export function labelOfQueue(
-  queue: Stalls & { readonly cause: BlockCause | undefined },
-): string | undefined {
-  const isStalled = queue.overdueSchedules + queue.abandonedJobs > 0;
-  const cause = queue.cause ?? (isStalled ? "no-worker" : undefined);
-  return cause && blockTexts[cause].label;
 }

@@ -1,17 +1,21 @@
 /**
- * Text shared by the web UI and `client queue` for describing limits, blocked queues, job
- * selections and schedules.
+ * Text shared by the web UI and `client queue` for describing limits, blocked queues, jobs,
+ * schedules and the results of changes.
  */
 
 import { formatBytes } from "../../base/byte-size.ts";
 import { formatDuration } from "../../base/duration.ts";
+import { pluralize } from "../../base/plural.ts";
 import { quotaWarningShare } from "../../machine/quota.ts";
 import type { JobError } from "./job-errors.ts";
-import type { Selection } from "./job-selector.ts";
-import type { QueueSummary } from "./queue-admin.ts";
+import type { ConfirmedChange, Selection } from "./job-selector.ts";
+import { coalesceKeyOf, type JobRecord } from "./jobs.ts";
 import type { GroupInfo } from "./queue-groups.ts";
 import type { BlockCause, QueueLimits } from "./queue-limits.ts";
+import type { Stalls } from "./queue-stalls.ts";
+import type { QueueSummary } from "./queue-summary.ts";
 import { canFormGroup, type Schedule } from "./schedules.ts";
+import type { SuspectJob } from "./suspects.ts";
 
 /**
  * @internal The text for each cause of a blocked queue. `label` is the short form shown next to the
@@ -124,3 +128,56 @@ export function labelOfError({ attempt, code, stack }: JobError): string {
   if (code === "job-lost" && stack === undefined) return "too many crashes";
   return attempt === 0 ? "error" : `attempt ${attempt}`;
 }
+
+/** @internal Explains each kind of overdue work in one or two sentences. */
+export function describeStalls({ overdueSchedules, abandonedJobs }: Stalls): string[] {
+  const schedules = overdueSchedules === 1 ? "schedule is" : "schedules are";
+  const jobs = abandonedJobs === 1 ? "job has lost its" : "jobs have lost their";
+  return [
+    overdueSchedules > 0 &&
+      `${overdueSchedules.toLocaleString("en")} ${schedules} overdue. Workers add a schedule's jobs, and no worker has done so.`,
+    abandonedJobs > 0 &&
+      `${abandonedJobs.toLocaleString("en")} running ${jobs} worker, whose lease has expired. No worker has taken over.`,
+  ].filter((text) => text !== false);
+}
+
+/** @internal Returns the short reason why a queue stands still, or undefined if it does not. */
+export function labelOfQueue(
+  queue: Stalls & { readonly cause: BlockCause | undefined },
+): string | undefined {
+  const isStalled = queue.overdueSchedules + queue.abandonedJobs > 0;
+  const cause = queue.cause ?? (isStalled ? "no-worker" : undefined);
+  return cause && blockTexts[cause].label;
+}
+
+/** @internal Describes the evidence against a job, for example `3 crashes, 1 interruption`. */
+export const describeEvidence = ({ crashes, interruptions }: SuspectJob): string =>
+  [
+    ...(crashes === 0 ? [] : [pluralize(crashes, "crash", "crashes")]),
+    ...(interruptions === 0 ? [] : [pluralize(interruptions, "interruption")]),
+  ].join(", ");
+
+/** @internal Returns what to tell an operator if a copy can overlap with jobs that its original cannot. */
+export function overlapOfCopy(record: JobRecord): string | undefined {
+  if (coalesceKeyOf(record) !== undefined)
+    return "a copy has no coalescing key, so it can overlap with the jobs that have the original's key";
+  if (record.overlap === undefined) return undefined;
+  return "a copy can overlap with the schedule's runs; to prevent that, run the schedule instead";
+}
+
+/** @internal Describes the result, such as "2 of 3 jobs cancelled; left alone 1 job that …". */
+export function describeConfirmed(
+  { asked, changed, spared }: ConfirmedChange,
+  done: string,
+): string {
+  const jobs =
+    changed === asked
+      ? formatJobCount(changed)
+      : `${changed.toLocaleString("en")} of ${formatJobCount(asked)}`;
+  if (spared === 0) return `${jobs} ${done}`;
+  return `${jobs} ${done}; left alone ${formatJobCount(spared)} that arrived or changed after the question`;
+}
+
+/** @internal */
+export const formatJobCount = (jobs: number): string =>
+  `${jobs.toLocaleString("en")} ${jobs === 1 ? "job" : "jobs"}`;

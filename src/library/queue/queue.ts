@@ -1,6 +1,6 @@
 /**
  * The public `Queue` class. Job records are defined in jobs.ts, jobs are run by worker/worker.ts,
- * and administrative queries are in queue-admin.ts.
+ * and administrative queries are in queue-summary.ts.
  */
 
 import { argumentError } from "../arguments.ts";
@@ -41,7 +41,6 @@ import {
 } from "./jobs.ts";
 import type { JobInput, OtherResult } from "./json-types.ts";
 import { type PauseOptions, pause, resume } from "./pauses.ts";
-import { countJobs, type QueueCounts, type QueueSummary, summarizeQueue } from "./queue-admin.ts";
 import { type GroupInfo, type GroupListOptions, listGroups } from "./queue-groups.ts";
 import {
   type LimitChanges,
@@ -50,6 +49,7 @@ import {
   type SetLimitsOptions,
   setLimits,
 } from "./queue-limits.ts";
+import { countJobs, type QueueCounts, type QueueSummary, summarizeQueue } from "./queue-summary.ts";
 import {
   listSchedules,
   type RepeatOptions,

@@ -2,7 +2,6 @@
  * Lists the unfinished jobs that may be ending their workers' processes. Used by `cluster doctor`
  * and `client queue show`.
  */
-import { pluralize } from "../../base/plural.ts";
 import { decodeKey, encodeKey } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 
@@ -33,10 +32,3 @@ export async function listSuspects(root: KeyCalls, prefix: string): Promise<Susp
   }));
   return { jobs, total: reply.total };
 }
-
-/** @internal Describes the evidence against a job, for example `3 crashes, 1 interruption`. */
-export const describeEvidence = ({ crashes, interruptions }: SuspectJob): string =>
-  [
-    ...(crashes === 0 ? [] : [pluralize(crashes, "crash", "crashes")]),
-    ...(interruptions === 0 ? [] : [pluralize(interruptions, "interruption")]),
-  ].join(", ");

@@ -2,8 +2,7 @@
 import { describe, expect, spyOn, test } from "bun:test";
 import * as questions from "../../../src/cli/confirm.ts";
 import { Client } from "../../../src/connection/client.ts";
-import { keysOfQueue } from "../../../src/library/queue/jobs.ts";
-import { cancelShownJob } from "../../../src/library/queue/shown-jobs.ts";
+import { QueueAdmin } from "../../../src/library/queue/queue-admin.ts";
 import { levelOfOperation } from "../../../src/operations/levels.ts";
 import { gate, useBench } from "../library/recipe-support.ts";
 import { fillStore, restartWithQuota } from "../patterns/support.ts";
@@ -179,8 +178,7 @@ describe.each([10, 11])("at feature level %d", (level) => {
     await queue.add(1, { id: "later", delayMs: hourMs });
     const shown = await Promise.all(["due", "later"].map((id) => queue.get(id)));
     await t.cluster.advance(3000);
-    const calls = { root: t.boat, unixMs: () => 0 };
-    const cancel = (job) => cancelShownJob(calls, keysOfQueue("q"), job);
+    const cancel = (job) => new QueueAdmin(t.boat, "q").cancelShown(job);
     expect(await Promise.all(shown.map(cancel))).toEqual([false, true]);
     expect([await stateOf("due"), await stateOf("later")]).toEqual(["waiting", undefined]);
   });

@@ -5,12 +5,12 @@
  * The answer covers the keys as they were at the question. The deletion is atomic, so the store
  * rejects all of it if a key in its range has been written since.
  */
+
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import type { Revision } from "../../../base/ids.ts";
 import { decodeKey } from "../../../library/entry.ts";
 import { keyCallsOf } from "../../../library/key-calls.ts";
-import { removeConfirmedQueue } from "../../../library/queue/bulk-confirmation.ts";
-import { keysOfQueue } from "../../../library/queue/jobs.ts";
+import { QueueAdmin } from "../../../library/queue/queue-admin.ts";
 import {
   type Compare,
   type KeyRange,
@@ -18,6 +18,7 @@ import {
   readRevisionOperation,
   type TxnOperation,
 } from "../../../operations/command.ts";
+import { queuePrefixOf } from "../../../operations/queues/names-in-keys.ts";
 import type { CommandContext } from "../../command.ts";
 import { askToDelete, canAsk } from "../../confirm.ts";
 import type { Committed } from "./context.ts";
@@ -115,12 +116,13 @@ export async function removeQueueIfUnchanged(
   revision: Revision,
 ): Promise<number> {
   const root = keyCallsOf({ read: send, send });
-  const keys = keysOfQueue(decodeKey(queue));
+  const admin = new QueueAdmin(root, decodeKey(queue));
+  const prefix = queuePrefixOf(admin.name);
   let count = 0;
-  const { isRemoved } = await removeConfirmedQueue(root, keys, {
+  const { isRemoved } = await admin.removeConfirmed({
     // The user has already answered, for the queue as it was at `revision`.
     async ask() {
-      for await (const page of root.pages({ prefix: keys.all }, { keysOnly: true, live: true })) {
+      for await (const page of root.pages({ prefix }, { keysOnly: true, live: true })) {
         if (page.some((entry) => entry.revision > revision)) throw changedError();
         count += page.length;
       }

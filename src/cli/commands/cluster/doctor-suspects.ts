@@ -2,19 +2,15 @@
  * The part of `cluster doctor` that names jobs which may be ending their workers' processes. This
  * is only advice, so it never affects the command's exit code.
  */
+
 import { Client } from "../../../connection/client.ts";
 import { Connection } from "../../../connection/connection.ts";
 import { roundTrips, timeoutFor } from "../../../connection/link-activity.ts";
 import type { Requests } from "../../../library/calls.ts";
 import { keyCallsOf } from "../../../library/key-calls.ts";
-import {
-  describeEvidence,
-  listSuspects,
-  noSuspects,
-  type Suspects,
-} from "../../../library/queue/suspects.ts";
+import { noSuspects, QueueAdmin, type Suspects } from "../../../library/queue/queue-admin.ts";
+import { describeEvidence } from "../../../library/queue/queue-texts.ts";
 import type { Operation } from "../../../operations/command.ts";
-import { queuesPrefix } from "../../../operations/queues/names-in-keys.ts";
 import { endpointOf, type Target } from "../../args/target.ts";
 import { escapeControl, pluralize, shorten } from "../../output/format-values.ts";
 
@@ -32,7 +28,7 @@ export async function readSuspects(target: Target, timeoutMs: number): Promise<S
       if (outcome.kind === "failed") throw new Error(outcome.failure.reason);
       return outcome;
     };
-    return await listSuspects(keyCallsOf({ read, send: read }), queuesPrefix);
+    return await QueueAdmin.suspectsOfAll(keyCallsOf({ read, send: read }));
   } catch {
     return noSuspects;
   } finally {

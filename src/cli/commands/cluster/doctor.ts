@@ -34,7 +34,7 @@ import { findHeldBackClients } from "../../../diagnostics/held-back-clients.ts";
 import { clusterLimits } from "../../../diagnostics/limit-warnings.ts";
 import { findSlowFollowers } from "../../../diagnostics/slow-followers.ts";
 import { findSlowLeader, formatSlowLeader } from "../../../diagnostics/slow-leader.ts";
-import { noSuspects } from "../../../library/queue/suspects.ts";
+import { noSuspects } from "../../../library/queue/queue-admin.ts";
 import { formatHeldBack } from "../../../machine/held-back.ts";
 import { formatSlowFollower } from "../../../machine/slowdown.ts";
 import { rescueJson, rescueNotices, withRescueAdvice } from "../../../node/rescue-advice.ts";

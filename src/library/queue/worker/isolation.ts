@@ -5,7 +5,7 @@
  */
 import { callAfter, type Host } from "../../host/host.ts";
 import type { QueueKeys } from "../jobs.ts";
-import { countJobs } from "../queue-admin.ts";
+import { countJobs } from "../queue-summary.ts";
 import { observeResultWaits, pendingResultWaits, type ResultWait } from "../result-waits.ts";
 import type { JobHandler } from "./run-job.ts";
 import { type JobFacts, stateOf, type WorkerState } from "./worker-state.ts";

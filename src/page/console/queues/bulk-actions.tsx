@@ -2,23 +2,20 @@
  * Buttons that retry, discard or cancel all listed jobs, or only jobs older than a given age.
  * Each action asks first, and affects only the jobs that its question covered.
  */
+
 import { useState } from "preact/hooks";
 import { explainDuration, parseDuration } from "../../../base/duration.ts";
-import {
-  changeConfirmedJobs,
-  describeConfirmed,
-} from "../../../library/queue/bulk-confirmation.ts";
+import type { JobState } from "../../../library/queue/queue-admin.ts";
 import {
   type BulkCall,
   type JobSelector,
   selectableStates,
-} from "../../../library/queue/job-selector.ts";
-import type { JobState } from "../../../library/queue/job-types.ts";
-import { keysOfQueue } from "../../../library/queue/jobs.ts";
+} from "../../../library/queue/queue-admin.ts";
+import { describeConfirmed } from "../../../library/queue/queue-texts.ts";
 import type { Question } from "../../components/confirmation.tsx";
 import { formatCount, upperFirst } from "../../format.ts";
 import { report, requireConfirmation, useAction } from "../controls.tsx";
-import { writingCalls } from "./queue-access.tsx";
+import { adminOf } from "./queue-access.tsx";
 
 export const doneTexts = {
   cancel: "cancelled",
@@ -51,17 +48,13 @@ export function BulkActions(props: {
   const olderThanMs = age.trim() === "" ? undefined : parseDuration(age.trim());
   const perform = (call: BulkCall) =>
     run(async () => {
-      const { root } = writingCalls();
-      const keys = keysOfQueue(queue);
       const selector: JobSelector = {
         state,
         ...(group === undefined ? {} : { group }),
         ...(typeof olderThanMs === "number" ? { olderThanMs } : {}),
       };
       const done = doneTexts[call];
-      const result = await changeConfirmedJobs(
-        root,
-        keys,
+      const result = await adminOf(queue).changeConfirmed(
         { call, selector },
         {
           ask: (jobs) =>

@@ -2,18 +2,16 @@
  * Table of the job groups that have the largest backlogs in a queue, and of its paused groups. It
  * includes buttons to pause and resume each group.
  */
+
 import { formatBytes } from "../../../base/byte-size.ts";
-import { keysOfQueue } from "../../../library/queue/jobs.ts";
-import type { QueueSummary } from "../../../library/queue/queue-admin.ts";
-import { type GroupInfo, listGroups, readGroup } from "../../../library/queue/queue-groups.ts";
-import { parseGroup } from "../../../operations/queues/names-in-keys.ts";
+import type { GroupInfo, QueueSummary } from "../../../library/queue/queue-admin.ts";
 import { Name } from "../../components/stored-text.tsx";
 import { formatNumber, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
 import type { Read } from "../../model/reader.ts";
 import { Link, useAction } from "../controls.tsx";
 import { route } from "../route.ts";
-import { canChange, FullLabel, PauseLabel, readingCalls, togglePause } from "./queue-access.tsx";
+import { canChange, FullLabel, PauseLabel, readerOf, togglePause } from "./queue-access.tsx";
 
 const groupsMax = 10;
 const pausedGroupsMax = 100;
@@ -22,18 +20,15 @@ const columns = ["waiting", "delayed", "running", "failed"] as const;
 type GroupList = { readonly groups: readonly GroupInfo[]; readonly note: string };
 
 async function readGroups(read: Read, queue: string): Promise<GroupList> {
-  const { root } = readingCalls(read);
-  const keys = keysOfQueue(queue);
+  const admin = readerOf(read, queue);
   const [listed, pauses] = await Promise.all([
-    listGroups(root, keys, { limit: groupsMax + 1 }),
-    root.list({ prefix: keys.pausedGroup }, { keysOnly: true, limit: pausedGroupsMax }),
+    admin.groups({ limit: groupsMax + 1 }),
+    admin.pausedGroups(pausedGroupsMax),
   ]);
   if (listed.length <= groupsMax) return { groups: listed, note: "largest backlog first" };
   const largest = listed.slice(0, groupsMax);
-  const others = pauses
-    .map(({ key }) => parseGroup(key.slice(keys.pausedGroup.length)))
-    .filter((group) => !largest.some((info) => info.group === group));
-  const paused = await Promise.all(others.map((group) => readGroup(root, keys, group, {})));
+  const others = pauses.names.filter((group) => !largest.some((info) => info.group === group));
+  const paused = await Promise.all(others.map((group) => admin.group(group)));
   const which = pauses.hasMore ? `the first ${pausedGroupsMax}` : "all";
   return {
     groups: [...largest, ...paused],

@@ -1,23 +1,16 @@
 /** Form for adding a new job or a copy of a job, and for correcting and retrying a failed job. */
+
 import { parseDuration } from "../../../base/duration.ts";
-import { getStoredJob } from "../../../library/queue/job-lookup.ts";
-import { dataTextOf, parseDataText } from "../../../library/queue/job-text.ts";
-import type { StoredJob } from "../../../library/queue/job-types.ts";
-import { type JobOptions, keysOfQueue, newJob } from "../../../library/queue/jobs.ts";
-import {
-  inheritedOptions,
-  overlapOfCopy,
-  retryWithData,
-} from "../../../library/queue/manual-jobs.ts";
-import type { Scheduled } from "../../../library/transaction.ts";
-import { systemRandom } from "../../../platform/system.ts";
+import { dataTextOf, inheritedOptions, parseDataText } from "../../../library/queue/job-text.ts";
+import type { JobOptions, StoredJob } from "../../../library/queue/queue-admin.ts";
+import { overlapOfCopy } from "../../../library/queue/queue-texts.ts";
 import { Name } from "../../components/stored-text.tsx";
 import { type Draft, DraftSlot } from "../../drafts.ts";
 import { toKey, upperFirst } from "../../format.ts";
 import { indentJson } from "../../model/value-text.ts";
 import { CancelButton, report, useSave } from "../controls.tsx";
 import { TextField } from "../text-field.tsx";
-import { explainRejection, writingCalls } from "./queue-access.tsx";
+import { adminOf, explainRejection } from "./queue-access.tsx";
 
 /** What the form starts from. `job` and its data, `original`, are read when the form opens. */
 export type Template =
@@ -28,7 +21,7 @@ export async function readTemplate(
   queue: string,
   { kind, id }: { readonly kind: "copy" | "correction"; readonly id: string },
 ): Promise<Template> {
-  const job = await getStoredJob(writingCalls().root, keysOfQueue(queue), id, {});
+  const job = await adminOf(queue).storedJob(id);
   if (job === null || (kind === "correction" && job.place !== "failed"))
     throw new Error("the job is no longer in this state");
   return { kind, job, original: dataTextOf(job) };
@@ -79,17 +72,13 @@ function optionsOf({ delay = "", ...edits }: Edits): JobOptions {
 }
 
 async function add(queue: string, data: unknown, options: JobOptions): Promise<string> {
-  const { root, unixMs } = writingCalls();
-  const host = { random: systemRandom(), unixMs };
-  const producer = { host, keys: keysOfQueue(queue), defaults: {} };
-  const { id, step } = newJob(producer, { data, call: "add" }, options);
-  const { results } = await root.txn({ do: [step] });
-  if ((results[0] as Scheduled).entries.length > 0) return `Job ${id} was added.`;
+  const job = adminOf(queue).newJob(data, options);
+  if (await job.add()) return `Job ${job.id} was added.`;
   throw new Error("the queue already has a job with this id");
 }
 
 async function correct(queue: string, job: StoredJob, text: string): Promise<string> {
-  if (await retryWithData(writingCalls(), keysOfQueue(queue), { job, text }))
+  if (await adminOf(queue).retryWithData(job, text))
     return "The job was retried with the new data.";
   throw new Error(
     "the job was retried or deleted while you were editing it; if it has failed again, click its “Edit and retry” to start from its current data",

@@ -2,18 +2,10 @@
  * Lists a queue's jobs in one state, or a single job looked up by ID, along with the actions
  * available for each job.
  */
+
 import { useState } from "preact/hooks";
-import { listJobs } from "../../../library/queue/job-list.ts";
-import { getJob } from "../../../library/queue/job-lookup.ts";
-import { type JobInfo, type JobState, jobStates } from "../../../library/queue/job-types.ts";
-import { keysOfQueue } from "../../../library/queue/jobs.ts";
 import type { QueueSummary } from "../../../library/queue/queue-admin.ts";
-import { readGroup } from "../../../library/queue/queue-groups.ts";
-import {
-  cancelShownJob,
-  resolveShownJob,
-  startShownJob,
-} from "../../../library/queue/shown-jobs.ts";
+import { type JobInfo, type JobState, jobStates } from "../../../library/queue/queue-admin.ts";
 import { askForConfirmation } from "../../components/confirmation.tsx";
 import { Name } from "../../components/stored-text.tsx";
 import { formatKey, formatNumber, toKey, upperFirst } from "../../format.ts";
@@ -24,7 +16,7 @@ import { BulkActions, doneTexts } from "./bulk-actions.tsx";
 import { GroupPause } from "./groups.tsx";
 import { JobFacts, JobSummary } from "./job.tsx";
 import { openJobForm, readTemplate } from "./job-form.tsx";
-import { canChange, FullLabel, PauseLabel, readingCalls, writingCalls } from "./queue-access.tsx";
+import { adminOf, canChange, FullLabel, PauseLabel, readerOf } from "./queue-access.tsx";
 
 const jobsMax = 20;
 
@@ -49,25 +41,17 @@ export function Jobs({
   const [firstState] = useState(jobStates.find((state) => summary[state] > 0) ?? "waiting");
   const state = jobStates.find((one) => one === place.state) ?? firstState;
   const id = formatKey(place.name);
-  const keys = keysOfQueue(queue);
   const chosenGroup = place.group === "" ? undefined : formatKey(place.group);
   const ofGroup = chosenGroup === undefined ? {} : { group: chosenGroup };
   const [paging, setPaging] = usePaging(`${state} ${place.group}`);
   const loaded = useLoaded<readonly JobInfo[] & { readonly next?: string }>(
     async (read) => {
-      const calls = readingCalls(read);
+      const admin = readerOf(read, queue);
       if (id === "")
-        return await listJobs(calls, keys, {
-          state,
-          limit: jobsMax,
-          after: paging.from,
-          ...ofGroup,
-        });
+        return await admin.jobs({ state, limit: jobsMax, after: paging.from, ...ofGroup });
       // A pasted ID often has spaces around it. An ID may also contain them, so that is tried first.
       const trimmed = id.trim() || id;
-      const job =
-        (await getJob(calls, keys, id, {})) ??
-        (trimmed === id ? null : await getJob(calls, keys, trimmed, {}));
+      const job = (await admin.job(id)) ?? (trimmed === id ? null : await admin.job(trimmed));
       return job === null ? [] : [job];
     },
     [state, id, chosenGroup, paging.from],
@@ -78,8 +62,7 @@ export function Jobs({
     ? undefined
     : chosenGroup;
   const loadedGroup = useLoaded(
-    async (read) =>
-      group === undefined ? null : await readGroup(readingCalls(read).root, keys, group, {}),
+    async (read) => (group === undefined ? null : await readerOf(read, queue).group(group)),
     [group],
   );
   const groupInfo = loadedGroup.isCurrent ? loadedGroup.value : null;
@@ -198,7 +181,6 @@ export function Jobs({
 }
 
 function useJobActions(queue: string) {
-  const keys = keysOfQueue(queue);
   const { isBusy, run } = useAction();
   const titleOf = (verb: string, id: string) => (
     <>
@@ -217,9 +199,7 @@ function useJobActions(queue: string) {
       action: "Discard",
     };
     if (call === "discard" && !(await askForConfirmation(question))) return;
-    await change(`1 job ${doneTexts[call]}.`, () =>
-      resolveShownJob(writingCalls(), keys, { call, shown: job }),
-    );
+    await change(`1 job ${doneTexts[call]}.`, () => adminOf(queue).resolveShown(call, job));
   };
   const cancel = async (job: JobInfo): Promise<void> => {
     const text =
@@ -228,10 +208,10 @@ function useJobActions(queue: string) {
         : "This deletes the job and its data.";
     const buttons = { action: "Cancel the job", dismissal: "Keep the job" };
     if (await askForConfirmation({ title: titleOf("Cancel", job.id), text, ...buttons }))
-      await change("The job was cancelled.", () => cancelShownJob(writingCalls(), keys, job));
+      await change("The job was cancelled.", () => adminOf(queue).cancelShown(job));
   };
   const start = (job: JobInfo) =>
-    change("The job is due now.", () => startShownJob(writingCalls(), keys, job));
+    change("The job is due now.", () => adminOf(queue).startShown(job));
   const openForm = (kind: "copy" | "correction", id: string): Promise<void> =>
     run(async () => {
       await openJobForm(queue, await readTemplate(queue, { kind, id }));

@@ -6,7 +6,7 @@
 import type { ComponentChildren } from "preact";
 import { useMemo } from "preact/hooks";
 import { encodeUtf8 } from "../../../base/bytes.ts";
-import type { JobInfo } from "../../../library/queue/job-types.ts";
+import type { JobInfo } from "../../../library/queue/queue-admin.ts";
 import { labelOfError } from "../../../library/queue/queue-texts.ts";
 import { Name, Pieces, ValuePreview } from "../../components/stored-text.tsx";
 import { formatCount, formatDateTime, formatMs, toKey, upperFirst } from "../../format.ts";

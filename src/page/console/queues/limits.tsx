@@ -1,10 +1,8 @@
 /** Panel that shows a queue's limits and storage use, with a form for changing the limits. */
+
 import { formatBytes } from "../../../base/byte-size.ts";
 import { formatDuration, parseDuration } from "../../../base/duration.ts";
-import { keysOfQueue } from "../../../library/queue/jobs.ts";
-import type { ExplainedQueue } from "../../../library/queue/queue-admin.ts";
-import { readLargestQueue } from "../../../library/queue/queue-groups.ts";
-import { mergeLimits, type QueueLimits } from "../../../library/queue/queue-limits.ts";
+import type { ExplainedQueue, QueueLimits } from "../../../library/queue/queue-admin.ts";
 import { blockTexts, describeLimits } from "../../../library/queue/queue-texts.ts";
 import { storeLimits } from "../../../operations/limits.ts";
 import { groupSizeMax, queueLimitMax } from "../../../operations/queues/queue-limits.ts";
@@ -13,7 +11,7 @@ import { type Draft, DraftSlot } from "../../drafts.ts";
 import { formatNumber, formatSpan } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
 import { CancelButton, requireConfirmation, useSave } from "../controls.tsx";
-import { canChange, readingCalls, writingCalls } from "./queue-access.tsx";
+import { adminOf, canChange, readerOf } from "./queue-access.tsx";
 
 type TypedLimits = {
   /** The limits when the form was opened. */
@@ -31,10 +29,7 @@ export function Limits({
 }) {
   const slot = new DraftSlot<TypedLimits>("limits", queue);
   const { draft } = slot;
-  const { value: space } = useLoaded(
-    (read) => readLargestQueue(readingCalls(read).root, keysOfQueue(queue).all),
-    [],
-  );
+  const { value: space } = useLoaded((read) => readerOf(read, queue).space(), []);
   const reason = summary.cause && blockTexts[summary.cause].reason;
   const limits = describeLimits(summary);
   return (
@@ -94,7 +89,7 @@ async function changeLimits(
   const changes = Object.fromEntries(edited.map((name) => [name, wanted[name] ?? null]));
   let seen = shown;
   let hasAsked = false;
-  await mergeLimits(writingCalls(), keysOfQueue(queue), changes, {}, async (limits) => {
+  await adminOf(queue).mergeLimits(changes, async (limits) => {
     if (!differingNames(seen, limits).some((name) => edited.includes(name))) return;
     if (hasAsked) throw new Error("another client has changed that limit again since the question");
     hasAsked = true;

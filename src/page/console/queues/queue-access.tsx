@@ -1,24 +1,22 @@
 /**
- * Helpers shared by the components of the "Queues" view: labels, and access to the library's queue
- * functions (library/queue/), which the `client queue` command also uses.
+ * Helpers shared by the components of the "Queues" view: labels, and access to the library's
+ * `QueueAdmin`, which the `client queue` command also uses.
  */
 
 import { encodeUtf8 } from "../../../base/bytes.ts";
 import type { Committed } from "../../../connection/connection.ts";
 import type { Requests } from "../../../library/calls.ts";
 import { fullGroupError, fullGroupOf } from "../../../library/errors.ts";
-import { keyCallsOf } from "../../../library/key-calls.ts";
-import { GroupLimitReader } from "../../../library/queue/full-groups.ts";
-import { keysOfQueue, type QueueCalls } from "../../../library/queue/jobs.ts";
-import { type PauseState, pause, readPause, resume } from "../../../library/queue/pauses.ts";
+import { type KeyCalls, keyCallsOf } from "../../../library/key-calls.ts";
 import {
   type ExplainedQueue,
-  explainQueue,
+  type GroupInfo,
+  type PauseState,
+  QueueAdmin,
   type QueueSummary,
+  type Stalls,
 } from "../../../library/queue/queue-admin.ts";
-import { explainFullStore, type GroupInfo } from "../../../library/queue/queue-groups.ts";
-import { labelOfQueue, readStalls, type Stalls } from "../../../library/queue/queue-stalls.ts";
-import { fullnessOf } from "../../../library/queue/queue-texts.ts";
+import { fullnessOf, labelOfQueue } from "../../../library/queue/queue-texts.ts";
 import type { ReadOperation } from "../../../operations/command.ts";
 import { queuePrefixOf } from "../../../operations/queues/names-in-keys.ts";
 import { formatDateTime, formatSpan, toKey } from "../../format.ts";
@@ -27,16 +25,18 @@ import type { Read } from "../../model/reader.ts";
 import { clusterFlags } from "../../state.ts";
 import { canWrite, liveCluster } from "../store.ts";
 
-export function readingCalls(read: Read): QueueCalls {
+export function readingCalls(read: Read): KeyCalls {
   const request: Requests["read"] & Requests["send"] = async (operation: unknown) =>
     ({ kind: "committed", reply: await read(operation as ReadOperation) }) as Committed;
-  return { root: keyCallsOf({ read: request, send: request }), unixMs: Date.now };
+  return keyCallsOf({ read: request, send: request });
 }
 
-export const writingCalls = (): QueueCalls => ({
-  root: keyCallsOf(liveCluster().requests),
-  unixMs: Date.now,
-});
+/** Returns a `QueueAdmin` that can only read, for use in `useLoaded`. */
+export const readerOf = (read: Read, queue: string): QueueAdmin =>
+  new QueueAdmin(readingCalls(read), queue);
+
+export const adminOf = (queue: string): QueueAdmin =>
+  new QueueAdmin(keyCallsOf(liveCluster().requests), queue);
 
 /** Replaces the library's names of the group limits with their labels in the form. */
 const withLimitLabels = (text: string): string =>
@@ -48,11 +48,11 @@ const withLimitLabels = (text: string): string =>
 export const explainRejection =
   (queue: string) =>
   async (error: unknown): Promise<never> => {
-    const calls = writingCalls();
+    const admin = adminOf(queue);
     const full = fullGroupOf(error);
     if (full !== undefined)
-      throw fullGroupError(withLimitLabels(await new GroupLimitReader(calls).explain(full)));
-    await explainFullStore({ ...calls, clusterFlags }, keysOfQueue(queue), error);
+      throw fullGroupError(withLimitLabels(await admin.explainFullGroup(full)));
+    await admin.explainFullStore(error, clusterFlags);
     throw error;
   };
 
@@ -69,12 +69,8 @@ export function countHistory(): CountHistory {
 export type ShownQueue = ExplainedQueue & Stalls;
 
 export async function readSummary(read: Read, queue: string): Promise<ShownQueue> {
-  const calls = readingCalls(read);
-  const keys = keysOfQueue(queue);
-  const [summary, stalls] = await Promise.all([
-    explainQueue(calls, keys, {}),
-    readStalls(calls.root, keys),
-  ]);
+  const admin = readerOf(read, queue);
+  const [summary, stalls] = await Promise.all([admin.summary(), admin.stalls()]);
   countHistory().add(queue, { ...summary, at: Date.now() });
   return { ...summary, ...stalls };
 }
@@ -84,13 +80,13 @@ export async function togglePause(
   queue: string,
   shown: PauseState & { readonly group?: string },
 ): Promise<void> {
-  const calls = writingCalls();
-  const keys = keysOfQueue(queue);
+  const admin = adminOf(queue);
   const { group } = shown;
-  const current = await readPause(calls.root, keys, group, {});
+  const current = await admin.pauseState(group);
   if (current.isPaused && (!shown.isPaused || current.pausedUntil !== shown.pausedUntil))
     throw new Error("another client has just set a pause, which is now shown");
-  await (shown.isPaused ? resume : pause)(calls, keys, group === undefined ? {} : { group });
+  const selector = group === undefined ? {} : { group };
+  await (shown.isPaused ? admin.resume(selector) : admin.pause(selector));
 }
 
 export const jsonBytes = (value: unknown): Uint8Array => encodeUtf8(JSON.stringify(value) ?? "");

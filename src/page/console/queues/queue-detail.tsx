@@ -5,24 +5,13 @@
 
 import { useRef } from "preact/hooks";
 import { formatDuration } from "../../../base/duration.ts";
+import type { PauseState } from "../../../library/queue/queue-admin.ts";
+import { jobStates, type Schedule } from "../../../library/queue/queue-admin.ts";
 import {
   describeConfirmed,
-  removeConfirmedQueue,
-} from "../../../library/queue/bulk-confirmation.ts";
-import { jobStates } from "../../../library/queue/job-types.ts";
-import { keysOfQueue } from "../../../library/queue/jobs.ts";
-import { runSchedule } from "../../../library/queue/manual-jobs.ts";
-import type { PauseState } from "../../../library/queue/pauses.ts";
-import { queueExists } from "../../../library/queue/queue-names.ts";
-import { describeStalls } from "../../../library/queue/queue-stalls.ts";
-import { describeOverlap } from "../../../library/queue/queue-texts.ts";
-import {
-  definitionOf,
-  listSchedules,
-  removeUnchangedSchedule,
-  type Schedule,
-} from "../../../library/queue/schedules.ts";
-import { systemRandom } from "../../../platform/system.ts";
+  describeOverlap,
+  describeStalls,
+} from "../../../library/queue/queue-texts.ts";
 import { Chart } from "../../components/charts.tsx";
 import { askForConfirmation } from "../../components/confirmation.tsx";
 import { Name, ValuePreview } from "../../components/stored-text.tsx";
@@ -45,17 +34,17 @@ import { JobForm, jobSlot, openJobForm } from "./job-form.tsx";
 import { Jobs } from "./job-table.tsx";
 import { Limits } from "./limits.tsx";
 import {
+  adminOf,
   canChange,
   countHistory,
   explainRejection,
   jsonBytes,
   Moment,
   QueueLabel,
-  readingCalls,
+  readerOf,
   readSummary,
   type ShownQueue,
   togglePause,
-  writingCalls,
 } from "./queue-access.tsx";
 
 const lines = {
@@ -68,7 +57,7 @@ const lines = {
 export function QueueDetail({ name }: { readonly name: string }) {
   const loaded = useLoaded(
     async (read) => ({
-      exists: await queueExists(readingCalls(read).root, name, {}),
+      exists: await readerOf(read, name).exists(),
       ...(await readSummary(read, name)),
     }),
     [],
@@ -86,7 +75,7 @@ export function QueueDetail({ name }: { readonly name: string }) {
     });
   const remove = () =>
     run(async () => {
-      const result = await removeConfirmedQueue(writingCalls().root, keysOfQueue(name), {
+      const result = await adminOf(name).removeConfirmed({
         ask: (jobs) =>
           requireConfirmation({
             title: (
@@ -207,24 +196,17 @@ const scheduleChangedError = (): Error =>
   new Error("the schedule has just changed, and the new one is now shown");
 
 function Schedules({ queue }: { readonly queue: string }) {
-  const keys = keysOfQueue(queue);
   const [paging, setPaging] = usePaging(queue);
   const loaded = useLoaded(
-    (read) =>
-      listSchedules(readingCalls(read), keys, {}, { from: paging.from, limit: schedulesMax + 1 }),
+    (read) => readerOf(read, queue).schedules({ from: paging.from, limit: schedulesMax + 1 }),
     [paging.from],
   );
   const { isBusy, run } = useAction();
-  const checkUnchanged = async (shown: Schedule): Promise<void> => {
-    const [current] = await listSchedules(writingCalls(), keys, {}, { from: shown.name, limit: 1 });
-    if (current?.name === shown.name && definitionOf(current) !== definitionOf(shown))
-      throw scheduleChangedError();
-  };
   const start = (schedule: Schedule): Promise<void> =>
     run(async () => {
-      await checkUnchanged(schedule);
-      const host = { ...writingCalls(), random: systemRandom() };
-      const outcome = await runSchedule(host, keys, schedule.name).catch(explainRejection(queue));
+      const admin = adminOf(queue);
+      if (await admin.isRedefined(schedule)) throw scheduleChangedError();
+      const outcome = await admin.runSchedule(schedule.name).catch(explainRejection(queue));
       if (outcome.kind === "added") return `Job ${outcome.id} was added.`;
       if (outcome.kind === "no-schedule") throw new Error("the schedule has been removed");
       throw new Error(`the run was skipped, because ${outcome.reason}`);
@@ -239,7 +221,7 @@ function Schedules({ queue }: { readonly queue: string }) {
     const text = "It will add no more jobs until an application calls repeat with this name again.";
     if (!(await askForConfirmation({ title, text, action: "Remove the schedule" }))) return;
     await run(async () => {
-      const outcome = await removeUnchangedSchedule(writingCalls().root, keys, schedule);
+      const outcome = await adminOf(queue).removeShownSchedule(schedule);
       if (outcome === "changed") throw scheduleChangedError();
       return outcome === "removed"
         ? "The schedule was removed."

@@ -4,8 +4,7 @@
  */
 
 import { decodeKey } from "../../../library/entry.ts";
-import { jobStates } from "../../../library/queue/job-types.ts";
-import { pageOfQueues, type QueueNames } from "../../../library/queue/queue-names.ts";
+import { jobStates, QueueAdmin, type QueueNames } from "../../../library/queue/queue-admin.ts";
 import { storeLimits } from "../../../operations/limits.ts";
 import { queuePrefixOf, queuesPrefix } from "../../../operations/queues/names-in-keys.ts";
 import { Name } from "../../components/stored-text.tsx";
@@ -48,12 +47,12 @@ type NameRange = Readonly<Record<"prefix" | "from", string>>;
  * of them. Otherwise, or if the user may read only some queues, this takes one read for each queue.
  */
 async function readNames(read: Read, { prefix, from }: NameRange): Promise<QueueNames> {
-  const { root } = readingCalls(read);
+  const root = readingCalls(read);
   const query = { topic: "usage", prefix: queuesPrefix, limit: storeLimits.listKeysMax } as const;
   const mayReadAll = canReadAll(queuesPrefix);
   const largest = mayReadAll ? (await root.queryQueue(query, {})).items : null;
   if (largest === null || largest.length === query.limit)
-    return await pageOfQueues(root, { prefix, from, limit: queuesMax }, {});
+    return await QueueAdmin.pageOfNames(root, { prefix, from, limit: queuesMax });
   const startOf = (name: string): string => queuePrefixOf(name);
   const names = largest
     .map(({ queue }) => decodeKey(queue))

@@ -2,8 +2,8 @@
 
 import { afterEach, expect, mock, test } from "bun:test";
 import { QueueMetrics } from "../../../../src/library/monitoring/queue-metrics.ts";
-import * as admin from "../../../../src/library/queue/queue-admin.ts";
 import * as names from "../../../../src/library/queue/queue-names.ts";
+import * as admin from "../../../../src/library/queue/queue-summary.ts";
 import * as schedules from "../../../../src/library/queue/schedules.ts";
 import { queueKeysOf } from "../../../../src/operations/queues/queue-keys.ts";
 import { restoreStubs, stub } from "../../../support/harness/stubs.ts";

@@ -1,6 +1,6 @@
 /** Tests how the names of all queues are discovered. */
 import { expect, test } from "bun:test";
-import { queueNames } from "../../../../src/library/queue/queue-admin.ts";
+import { queueNames } from "../../../../src/library/queue/queue-summary.ts";
 import { useScriptedHost } from "./scripted-host.ts";
 
 test("`queues` stops paging when the next page cannot start past the last key", async () => {

@@ -1,7 +1,5 @@
 /** `client queue retry --value`: corrects a failed job's data and retries the job. */
 import { exitCodes, OperatorError } from "../../../../base/error.ts";
-import { getStoredJob } from "../../../../library/queue/job-lookup.ts";
-import { retryWithData } from "../../../../library/queue/manual-jobs.ts";
 import { option, revisionType } from "../../../args/flag-values.ts";
 import { usageError } from "../../../args/usage-errors.ts";
 import { explainUnchanged } from "./job-commands.ts";
@@ -50,15 +48,14 @@ export function correctionOf({ args }: RetryCall): Correction | null {
 }
 
 export const correctJob = (call: RetryCall, { id, text }: Correction): Promise<void> =>
-  withQueue(call, async (calls, keys) => {
+  withQueue(call, async (admin) => {
     const { name: queue, "if-revision": seen } = call.args;
-    const job = await getStoredJob(calls.root, keys, id, {});
-    if (job?.place !== "failed")
-      throw await explainUnchanged(calls, keys, { id, states: ["failed"] });
+    const job = await admin.storedJob(id);
+    if (job?.place !== "failed") throw await explainUnchanged(admin, { id, states: ["failed"] });
     const revision = seen ?? job.entry.revision;
     const isRetried =
       revision === job.entry.revision &&
-      (await retryWithData(calls, keys, { job, text }).catch(explainFullStore(call, calls, keys)));
+      (await admin.retryWithData(job, text).catch(explainFullStore(call, admin)));
     if (!isRetried)
       throw new OperatorError({
         code: "conflict",

@@ -4,20 +4,23 @@
  */
 import { formatBytes } from "../../../../base/byte-size.ts";
 import { formatDuration } from "../../../../base/duration.ts";
-import { type JobInfo, jobStates } from "../../../../library/queue/job-types.ts";
-import type { PauseState } from "../../../../library/queue/pauses.ts";
-import type { ExplainedQueue } from "../../../../library/queue/queue-admin.ts";
-import type { GroupInfo, QueueSpace } from "../../../../library/queue/queue-groups.ts";
-import type { QueueLimits } from "../../../../library/queue/queue-limits.ts";
+import type {
+  ExplainedQueue,
+  GroupInfo,
+  PauseState,
+  QueueLimits,
+  QueueSpace,
+  Schedule,
+} from "../../../../library/queue/queue-admin.ts";
+import { type JobInfo, jobStates, type Suspects } from "../../../../library/queue/queue-admin.ts";
 import {
   blockTexts,
+  describeEvidence,
   describeLimits,
   describeOverlap,
   fullnessOf,
   labelOfError,
 } from "../../../../library/queue/queue-texts.ts";
-import type { Schedule } from "../../../../library/queue/schedules.ts";
-import { describeEvidence, type Suspects } from "../../../../library/queue/suspects.ts";
 import { escapeControl, pluralize, shorten, UserJson } from "../../../output/format-values.ts";
 import { formatColumns, unlimited } from "../../../output/layout.ts";
 

@@ -5,12 +5,7 @@
 
 import { formatBytes } from "../../../../base/byte-size.ts";
 import { parseDuration } from "../../../../base/duration.ts";
-import { listGroups } from "../../../../library/queue/queue-groups.ts";
-import {
-  mergeLimits,
-  type QueueLimits,
-  readLimits,
-} from "../../../../library/queue/queue-limits.ts";
+import type { QueueLimits } from "../../../../library/queue/queue-admin.ts";
 import { describeLimits } from "../../../../library/queue/queue-texts.ts";
 import { storeLimits } from "../../../../operations/command.ts";
 import { groupSizeMax, queueLimitMax } from "../../../../operations/queues/queue-limits.ts";
@@ -46,14 +41,14 @@ const groupsCommand = command({
   examples: { "rusty-boat client queue groups hooks": "" },
   onlyLists: true,
   run: (call) =>
-    withQueue(call, async (calls, keys) => {
+    withQueue(call, async (admin) => {
       const { output, messages } = call.context;
       const { limit } = call.args;
       // One more group shows whether the list is complete. Beyond one page, all groups are read.
       const options = limit < storeLimits.listKeysMax ? { limit: limit + 1 } : {};
-      const groups = await listGroups(calls.root, keys, options);
+      const groups = await admin.groups(options);
       const more = groups.splice(limit).length > 0;
-      const limits = await readLimits(calls, keys, {});
+      const limits = await admin.limits();
       if (groups.length === 0 && output.format === "text")
         return await messages.printLine(
           limits.bytesPerGroup === undefined
@@ -140,7 +135,7 @@ const limitsCommand = command({
     "rusty-boat client queue limits hooks --rate none": "",
   },
   run: (call) =>
-    withQueue(call, async (calls, keys) => {
+    withQueue(call, async (admin) => {
       const { args, context } = call;
       const changes = Object.entries({
         running: args.running,
@@ -151,8 +146,8 @@ const limitsCommand = command({
       }).filter(([, value]) => value !== undefined);
       const values = changes.map(([limit, value]) => [limit, value === "none" ? undefined : value]);
       const limits = await (changes.length === 0
-        ? readLimits(calls, keys, {})
-        : mergeLimits(calls, keys, Object.fromEntries(values), {}));
+        ? admin.limits()
+        : admin.mergeLimits(Object.fromEntries(values)));
       const text = describeLimits({ limits }).join(", ") || "no limits";
       const fields = { name: args.name, limits };
       if (changes.length === 0)

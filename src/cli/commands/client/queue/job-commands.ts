@@ -2,22 +2,15 @@
  * The `client queue` commands that show and reschedule jobs, pause and resume queues, and manage
  * schedules.
  */
+
 import { exitCodes, OperatorError } from "../../../../base/error.ts";
-import { rescheduleJob } from "../../../../library/queue/job-changes.ts";
-import { listJobs } from "../../../../library/queue/job-list.ts";
-import { getJob, getStoredJob, readJobInfo } from "../../../../library/queue/job-lookup.ts";
-import { checkSelectedGroup } from "../../../../library/queue/job-selector.ts";
-import { type JobState, jobStates } from "../../../../library/queue/job-types.ts";
-import type { QueueCalls, QueueKeys } from "../../../../library/queue/jobs.ts";
-import { runSchedule } from "../../../../library/queue/manual-jobs.ts";
-import { pause, readPause, resume } from "../../../../library/queue/pauses.ts";
-import { explainQueue } from "../../../../library/queue/queue-admin.ts";
-import { readGroup, readLargestQueue } from "../../../../library/queue/queue-groups.ts";
-import { readLimits } from "../../../../library/queue/queue-limits.ts";
-import { describeStalls, readStalls } from "../../../../library/queue/queue-stalls.ts";
-import { listSchedules, removeSchedule } from "../../../../library/queue/schedules.ts";
-import { listSuspects } from "../../../../library/queue/suspects.ts";
-import { systemRandom } from "../../../../platform/system.ts";
+import {
+  checkSelectedGroup,
+  type JobState,
+  jobStates,
+  type QueueAdmin,
+} from "../../../../library/queue/queue-admin.ts";
+import { describeStalls } from "../../../../library/queue/queue-texts.ts";
 import {
   argument,
   countIn,
@@ -113,17 +106,16 @@ export const noSuchJob = (
  * that the command applies to.
  */
 export async function explainUnchanged(
-  calls: QueueCalls,
-  keys: QueueKeys,
+  admin: QueueAdmin,
   { id, states }: { readonly id: string; readonly states: readonly JobState[] },
 ): Promise<OperatorError> {
-  const found = (await getJob(calls, keys, id, {}))?.state;
+  const found = (await admin.job(id))?.state;
   return found !== undefined && states.includes(found)
     ? movingJobError(
         `job ${JSON.stringify(id)} is ${found} now, but was in a different state a moment ago`,
         "run `client queue pause QUEUE`, then this command again, then `client queue resume QUEUE`",
       )
-    : noSuchJob(keys.name, { id, found });
+    : noSuchJob(admin.name, { id, found });
 }
 
 const showCommand = command({
@@ -141,7 +133,7 @@ const showCommand = command({
   },
   onlyLists: true,
   run: (call) =>
-    withQueue(call, async (calls, keys) => {
+    withQueue(call, async (admin) => {
       const { output } = call.context;
       const { name: queue, job: id } = call.args;
       const group = checkSelectedGroup(selectedGroup(call.args), "show");
@@ -153,18 +145,18 @@ const showCommand = command({
           suggestions: [{ command: "client queue show", args: [queue, id] }],
         });
       if (group !== undefined) {
-        const info = await readGroup(calls.root, keys, group, {});
-        const limits = await readLimits(calls, keys, {});
+        const info = await admin.group(group);
+        const limits = await admin.limits();
         return await output.print({
           text: () => formatGroup(info, limits),
           json: () => ({ ok: true, name: queue, ...info }),
         });
       }
       if (id === undefined) {
-        const { cause, ...summary } = await explainQueue(calls, keys, {});
-        const space = await readLargestQueue(calls.root, keys.all);
-        const stalls = describeStalls(await readStalls(calls.root, keys));
-        const found = await listSuspects(calls.root, keys.all);
+        const { cause, ...summary } = await admin.summary();
+        const space = await admin.space();
+        const stalls = describeStalls(await admin.stalls());
+        const found = await admin.suspects();
         const suspects = found.total === 0 ? undefined : found;
         return await output.print({
           text: () =>
@@ -174,9 +166,9 @@ const showCommand = command({
           json: () => ({ ok: true, name: queue, ...summary, bytes: space?.bytes, suspects }),
         });
       }
-      const stored = await getStoredJob(calls.root, keys, id, {});
+      const stored = await admin.storedJob(id);
       if (stored === null) throw noSuchJob(queue, { id });
-      const found = await readJobInfo(calls, keys, stored, {});
+      const found = await admin.infoOf(stored);
       // The revision is only of use for `retry --if-revision`.
       const revision = stored.place === "failed" ? stored.entry.revision : undefined;
       await output.print({
@@ -211,15 +203,10 @@ const jobsCommand = command({
     if (state === undefined)
       throw missingArgument("state", call.context.line.command, stateTypeOf(jobStates).expected);
     if (state !== (positional ?? state)) throw conflictingFlags(["STATE", "--state"]);
-    return withQueue(call, async (calls, keys) => {
+    return withQueue(call, async (admin) => {
       const { output, messages } = call.context;
       const { name: queue, limit, after } = call.args;
-      const jobs = await listJobs(calls, keys, {
-        state,
-        limit,
-        after,
-        ...selectedGroup(call.args),
-      });
+      const jobs = await admin.jobs({ state, limit, after, ...selectedGroup(call.args) });
       const { next = null } = jobs;
       if (jobs.length === 0 && output.format === "text") {
         const where =
@@ -248,10 +235,10 @@ const rescheduleCommand = command({
     "rusty-boat client queue reschedule mail reminder/7 --delay 2h": "",
   },
   run: (call) =>
-    withQueue(call, async (calls, keys) => {
+    withQueue(call, async (admin) => {
       const { name: queue, job: id, delay: delayMs } = call.args;
-      if (!(await rescheduleJob(calls, keys, id, { delayMs })))
-        throw await explainUnchanged(calls, keys, { id, states: ["waiting", "delayed"] });
+      if (!(await admin.reschedule(id, delayMs)))
+        throw await explainUnchanged(admin, { id, states: ["waiting", "delayed"] });
       await printDone(call.context, "job rescheduled", { name: queue, id });
     }),
 });
@@ -271,22 +258,21 @@ const pauseCommand = command({
     "rusty-boat client queue pause hooks --group acme --for 10m": "",
   },
   run: (call) =>
-    withQueue(call, async (calls, keys) => {
+    withQueue(call, async (admin) => {
       const { name: queue, group, for: forMs } = call.args;
       const end = forMs === undefined ? {} : { forMs };
-      await pause(calls, keys, { ...selectedGroup(call.args), ...end });
+      await admin.pause({ ...selectedGroup(call.args), ...end });
       if (group !== undefined) {
         // A group without jobs can be paused, but the command prints a warning because the group
         // name may be a typo.
-        const counts = await readGroup(calls.root, keys, group, {});
+        const counts = await admin.group(group);
         if (countNames.every((state) => counts[state] === 0))
           await call.context.messages.printLine(
             escapeControl(`warning: group ${JSON.stringify(group)} has no jobs`),
           );
       }
       // An earlier pause may last longer than `--for`, so report the one that is in effect.
-      const state =
-        forMs === undefined ? { isPaused: true } : await readPause(calls.root, keys, group, {});
+      const state = forMs === undefined ? { isPaused: true } : await admin.pauseState(group);
       const isEndless = forMs !== undefined && state.isPaused && !("pausedUntil" in state);
       const text = isEndless ? "stays paused until it is resumed" : formatPause(state);
       const done = `${group === undefined ? "queue" : "group"} ${text}`;
@@ -302,9 +288,9 @@ const resumeCommand = command({
     "rusty-boat client queue resume hooks --group acme": "",
   },
   run: (call) =>
-    withQueue(call, async (calls, keys) => {
+    withQueue(call, async (admin) => {
       const { name: queue, group } = call.args;
-      await resume(calls, keys, selectedGroup(call.args));
+      await admin.resume(selectedGroup(call.args));
       const done = `${group === undefined ? "queue" : "group"} resumed`;
       await printDone(call.context, done, { name: queue, group, isPaused: false });
     }),
@@ -316,9 +302,9 @@ const schedulesCommand = command({
   examples: { "rusty-boat client queue schedules mail": "" },
   onlyLists: true,
   run: (call) =>
-    withQueue(call, async (calls, keys) => {
+    withQueue(call, async (admin) => {
       const { output, messages } = call.context;
-      const schedules = await listSchedules(calls, keys, {});
+      const schedules = await admin.schedules();
       if (schedules.length === 0 && output.format === "text")
         return await messages.printLine("no schedules");
       await output.print({
@@ -362,12 +348,9 @@ const runCommand = command({
   args: { name, schedule: argument("Name of the schedule"), ...clientArgs },
   examples: { "rusty-boat client queue run mail digest": "" },
   run: (call) =>
-    withQueue(call, async (calls, keys) => {
+    withQueue(call, async (admin) => {
       const { name: queue, schedule } = call.args;
-      const host = { ...calls, random: systemRandom() };
-      const run = await runSchedule(host, keys, schedule).catch(
-        explainFullStore(call, calls, keys),
-      );
+      const run = await admin.runSchedule(schedule).catch(explainFullStore(call, admin));
       if (run.kind === "no-schedule") throw noSuchSchedule(call.args);
       if (run.kind === "skipped") throw runSkipped(call.args, run.reason);
       const fields = { name: queue, schedule, id: run.id, added: true, skipped: false };
@@ -380,9 +363,9 @@ const unscheduleCommand = command({
   args: { name, schedule: argument("Name of the schedule"), ...clientArgs },
   examples: { "rusty-boat client queue unschedule mail digest": "" },
   run: (call) =>
-    withQueue(call, async (calls, keys) => {
+    withQueue(call, async (admin) => {
       const { name: queue, schedule } = call.args;
-      if (await removeSchedule(calls, keys, schedule, {}))
+      if (await admin.removeSchedule(schedule))
         return await printDone(call.context, "schedule removed", { name: queue, schedule });
       throw noSuchSchedule(call.args);
     }),

@@ -9,9 +9,7 @@ import { findJsonError } from "../../../../base/json-text.ts";
 import type { Requests } from "../../../../library/calls.ts";
 import { BoatError } from "../../../../library/errors.ts";
 import { type KeyCalls, keyCallsOf } from "../../../../library/key-calls.ts";
-import { keysOfQueue, type QueueCalls, type QueueKeys } from "../../../../library/queue/jobs.ts";
-import { describeFillingQueue } from "../../../../library/queue/queue-groups.ts";
-import { pageOfQueues, queueExists } from "../../../../library/queue/queue-names.ts";
+import { QueueAdmin } from "../../../../library/queue/queue-admin.ts";
 import { OutpacedError } from "../../../../library/queue-requests.ts";
 import { argument, isValidUtf8, option, text, type ValueType } from "../../../args/flag-values.ts";
 import { usageError } from "../../../args/usage-errors.ts";
@@ -89,10 +87,10 @@ export function withKeyCalls(
 
 /** Returns a rejection handler that adds advice on freeing space to a "store-full" error. */
 export const explainFullStore =
-  ({ args }: Call, calls: QueueCalls, keys: QueueKeys) =>
+  ({ args }: Call, admin: QueueAdmin) =>
   async (error: unknown): Promise<never> => {
     if (!(error instanceof OperatorError) || error.details.code !== "store-full") throw error;
-    const advice = formatAdviceFor(await describeFillingQueue(calls, keys), args);
+    const advice = formatAdviceFor(await admin.adviceForFullStore(), args);
     throw new OperatorError({ ...error.details, reason: error.details.reason + advice });
   };
 
@@ -155,8 +153,8 @@ const namedQueuesMax = 5;
 
 /** Returns the error details for a queue that does not exist, or null if it does exist. */
 async function explainMissing(boat: KeyCalls, queue: string) {
-  if (await queueExists(boat, queue, {})) return null;
-  const page = await pageOfQueues(boat, { prefix: "", from: "", limit: namedQueuesMax }, {});
+  if (await new QueueAdmin(boat, queue).exists()) return null;
+  const page = await QueueAdmin.pageOfNames(boat, { prefix: "", from: "", limit: namedQueuesMax });
   const others = page.names.map((one) => JSON.stringify(one)).join(", ");
   const reason =
     others === ""
@@ -186,12 +184,12 @@ export async function warnIfMissing(
  */
 export function withQueue(
   call: Call & { readonly args: { readonly name: string } },
-  work: (calls: QueueCalls, keys: QueueKeys) => Promise<void>,
+  work: (admin: QueueAdmin) => Promise<void>,
 ): Promise<void> {
   return withKeyCalls(call, async (root) => {
-    const keys = keysOfQueue(call.args.name);
+    const admin = new QueueAdmin(root, call.args.name);
     const missing = await explainMissing(root, call.args.name);
-    if (missing === null) return await work({ root, unixMs: Date.now }, keys);
+    if (missing === null) return await work(admin);
     throw new OperatorError({
       code: "no-such-queue",
       ...missing,
