@@ -124,7 +124,7 @@ export async function bench(cluster: Cluster, load: Load, span: Span): Promise<F
 export const benchOps = async (cluster: Cluster, load: Load, ops: number): Promise<Figures> =>
   cleanFigures(await output([...benchWords(cluster, load), "--ops", `${ops}`]));
 
-export function cleanFigures(text: string): Figures {
+function cleanFigures(text: string): Figures {
   const figures = JSON.parse(text);
   if (figures.errors > 0 || figures.outcomesUnknown > 0) throw new Error(`not clean: ${text}`);
   return figures;

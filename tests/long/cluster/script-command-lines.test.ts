@@ -34,13 +34,13 @@ test.each([
   ["verify tests quik", 'unknown argument "quik"'],
   ["verify spec --only", "--only needs a value"],
   ["verify spec --only --list", "--only needs a value"],
-  ["measure etcd-perf --turns 0", '--turns must be an integer from 1, not "0"'],
-  ["measure etcd-perf --turns 1.5", '--turns must be an integer from 1, not "1.5"'],
+  ["measure app-cost --turns 0", '--turns must be an integer from 1, not "0"'],
+  ["measure app-cost --turns 1.5", '--turns must be an integer from 1, not "1.5"'],
   ["measure bursts --scale 0", '--scale must be a number above 0, not "0"'],
   ["measure bench --loss 1%", '--loss must be a number from 0 to below 100, not "1%"'],
   ["measure bench --loopback --delay 2", "--loopback excludes --mtu, --delay and --loss"],
   ["measure network --only (", '--only must be a regular expression, not "("'],
-  ["measure etcd-perf --load xs", '--load must be one of s, m, l, xl, not "xs"'],
+  ["measure app-cost --runtime go", '--runtime must be one of node, bun, not "go"'],
 ])("`%s` is rejected with the usage text and the reason: %s", (line, reason) => {
   const [program = "", ...words] = line.split(" ");
   const { exit, out, err } = run(program, ...words);
