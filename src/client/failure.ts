@@ -417,7 +417,7 @@ export function classifyReply(reply: LocatedReply, operation?: Operation): Failu
   const code = forwardCode("reason" in reply ? reply.reason : reply.kind);
   const rows: Readonly<Record<string, ErrorRow>> = errorTable;
   const row: ErrorRow = rows[code] ?? {
-    library: forwardCode(code),
+    library: code,
     commandLine: code,
     exitCode: negative,
   };

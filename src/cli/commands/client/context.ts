@@ -4,7 +4,6 @@
  * Tests pass in a fake cluster.
  */
 
-import type { FeatureLevel } from "../../../base/ids.ts";
 import type { ReadConsistency, RequestId, RequestResult } from "../../../client/request.ts";
 import type { StorePin } from "../../../client/stores/known-store.ts";
 import { Client, type ClientTarget } from "../../../connection/client.ts";
@@ -57,8 +56,6 @@ export type ClientFlags = TargetFlags & { readonly timeout: number };
 
 export type OperationRequest = {
   readonly operation: Operation;
-  /** See `Request.levelMin`. */
-  readonly levelMin?: FeatureLevel | undefined;
   /**
    * The name that messages use to refer to the request. Defaults to a description of the operation,
    * such as `put "color"`.

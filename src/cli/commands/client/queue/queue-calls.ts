@@ -32,8 +32,8 @@ export function withKeyCalls(
 ): Promise<void> {
   return withConnection(call, async (scope) => {
     const reads = new VisibleReads(scope);
-    const send: Requests["send"] = async (operation, _options, how) => {
-      const result = await reads.execute({ operation, levelMin: how?.levelMin });
+    const send: Requests["send"] = async (operation) => {
+      const result = await reads.execute({ operation });
       if (operation.kind !== "txn" || result.reply.kind === "transacted") return result;
       throw replyError({ operation, ...scope }, result.requestId, result.reply);
     };
