@@ -6,6 +6,7 @@ import { limitScripts } from "./limit-scripts.ts";
 import { LogRecorder, type ReleasedCode, type Workload } from "./log-recorder.ts";
 import { oddQueueWorkload, workerWorkload } from "./queue-workloads.ts";
 import type { RecordedLog } from "./recorded-logs.ts";
+import { spaceScripts } from "./space-scripts.ts";
 
 /** `tree` is the folder with the release's source. */
 export async function loadReleasedCode(
@@ -86,11 +87,13 @@ export function recordLevelLogs(code: ReleasedCode, level: number): RecordedLog[
         if (log.onceIn(100) || round === rounds) log.add(["restart"]);
       }
     });
-  for (const [name, { fromLevel, toLevel = level, run }] of Object.entries(limitScripts))
+  for (const [name, script] of Object.entries({ ...limitScripts, ...spaceScripts })) {
+    const { fromLevel, toLevel = level, limits = {}, startLevel = level, run } = script;
     if (level >= fromLevel && level <= toLevel)
-      record(name, {}, (log) => {
-        log.add(["level", level]);
-        run(log);
+      record(name, limits, (log) => {
+        log.add(["level", startLevel]);
+        run(log, level);
       });
+  }
   return logs;
 }

@@ -1,5 +1,6 @@
 /** Scripted logs that reach the limits and page sizes which are too large for a random log. */
 import { cachePrefixOf } from "../../../src/operations/cache-keys.ts";
+import type { StoreLimits } from "../../../src/operations/command.ts";
 import { counterKeyOf } from "../../../src/operations/counter-keys.ts";
 import { formatTurn } from "../../../src/operations/queues/queue-keys.ts";
 import { groupedArrivalBytesMax, plainRank } from "../../../src/operations/queues/timed-steps.ts";
@@ -253,10 +254,13 @@ function changeAccess(log: LogRecorder): void {
   }
 }
 
-type Script = {
+export type Script = {
   readonly fromLevel: number;
   readonly toLevel?: number;
-  readonly run: (log: LogRecorder) => void;
+  /** The store's first level, if the script itself raises it to the level that is recorded. */
+  readonly startLevel?: number;
+  readonly limits?: Partial<StoreLimits>;
+  readonly run: (log: LogRecorder, level: number) => void;
 };
 
 export const limitScripts: Readonly<Record<string, Script>> = {

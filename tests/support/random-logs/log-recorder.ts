@@ -87,6 +87,21 @@ export class LogRecorder {
     return this.#player.reply;
   }
 
+  /** Runs `run` on a copy of the store, and leaves its entries out of the log. */
+  tryOut<Result>(run: () => Result): Result {
+    const player = this.#player;
+    const { machine } = player;
+    const position = { ...player.position };
+    const { length } = this.log.events;
+    player.play(["restart"]);
+    const result = run();
+    player.machine = machine;
+    Object.assign(player.position, position);
+    this.log.events.length = length;
+    this.log.results.length = length;
+    return result;
+  }
+
   setQuota(memoryBytes: number, fields: object = {}): void {
     const quota = { memoryBytes, diskBytes: memoryBytes, historyBytes: 50_000, ...fields };
     this.apply({ kind: "quota", quota });
