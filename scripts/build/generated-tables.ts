@@ -18,6 +18,7 @@ const tables: Readonly<Record<string, string>> = {
 
 export const pagesWithTables: readonly string[] = [
   "README.md",
+  "docs/internals/resources.md",
   "docs/reference/errors.md",
   "docs/reference/jobs.md",
   "docs/reference/limits.md",

@@ -31,6 +31,7 @@ import { watcherLimits } from "../../src/operations/watch-messages.ts";
 import { channelLimits } from "../../src/protocol/channel/limits.ts";
 import { membershipLimits } from "../../src/raft/membership.ts";
 import { requestLimits } from "../../src/replica/admission/limits.ts";
+import { type Allowance, allowances } from "../../src/store/space/allowances.ts";
 import { table } from "./reference-pages.ts";
 
 const count = (value: number): string => value.toLocaleString("en-US");
@@ -49,7 +50,12 @@ const limitTable = (rows: readonly (readonly string[])[]): string =>
 const optionTable = (rows: readonly (readonly string[])[]): string =>
   table(["Option", "Default", "Description"], rows);
 
-/** Returns a table of the quota for each memory size. `setting` is the name of the memory limit. */
+function formatShare(share: Allowance["keyShare"]): string {
+  if (share === "locks") return "100%, for locks alone";
+  if (share === Number.POSITIVE_INFINITY) return "No limit";
+  return share === 0 ? "None" : `${100 * share}%`;
+}
+
 /** The size of a job with 100 bytes of data. */
 const typicalJobBytes = 495;
 
@@ -60,6 +66,7 @@ function jobsIn(quotaBytes: number): string {
   return count(Math.floor(jobs / unit) * unit);
 }
 
+/** Returns a table of the quota for each memory size. `setting` is the name of the memory limit. */
 function quotaTable(setting: "--memory-max" | "memoryBytes", sizesMib: readonly number[]): string {
   const sizes = sizesMib.map((size) => size * 2 ** 20);
   const machine = {
@@ -146,6 +153,14 @@ export const limitTables: Readonly<Record<string, string>> = {
         `${leaseBytes}, and \`key length + ${attachedKeyBytes(0)}\` for each attached key`,
       ],
     ],
+  ),
+  "reserve-shares": table(
+    ["Write", "Store", "Named key"],
+    Object.values(allowances).map(({ description, storeShare, keyShare }) => [
+      description,
+      formatShare(storeShare),
+      formatShare(keyShare),
+    ]),
   ),
   "node-quotas": quotaTable("--memory-max", [200, 300, 512, 1024, 4096, 16_384]),
   "embedded-quotas": quotaTable("memoryBytes", [128, 160, 256, 512, 1024]),

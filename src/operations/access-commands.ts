@@ -83,7 +83,7 @@ const namedKey = struct({
 export type NamedKey = ValueOf<typeof namedKey>;
 
 /**
- * Optional limit on the total size of the keys that a principal may write (keys/quota.ts). Requires
+ * Optional limit on the total size of the keys that a principal may write (space/quota.ts). Requires
  * feature level 3.
  */
 const quotaBytes = optional(integer(1, accessLimits.quotaBytesMax));

@@ -3,7 +3,7 @@
  * name cannot contain `/:`, so one cache's keys never fall into another cache's range.
  *
  * At feature level 9 and above, every key under the prefix is an entry, which the store may evict
- * (store/caches/eviction.ts). Below that level, these keys are ordinary.
+ * (store/space/eviction.ts). Below that level, these keys are ordinary.
  */
 import type { ByteRange } from "../base/bytes.ts";
 import { nameEnd } from "./name-end.ts";

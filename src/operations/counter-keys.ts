@@ -9,7 +9,7 @@
  *
  * The counter of a limiter's window has a second mark: `rate-limit/NAME~window~boat-count`. At
  * feature level 10 and above, such a key is a *window counter* for as long as it has an expiry. Window
- * counters have a share of their own, and the store evicts them (store/caches/eviction.ts). Below
+ * counters have a share of their own, and the store evicts them (store/space/eviction.ts). Below
  * that level, they are counters like any other.
  */
 import type { ByteRange } from "../base/bytes.ts";

@@ -8,7 +8,7 @@
  *    steps in timed-steps.ts, and comparing a key count.
  * 3. The store ID, from which session IDs are derived, and the restore mark (identity.ts). Ranks,
  *    labels, pauses and the value of `unique` in "schedule" and "take". The "sizes" read. The
- *    reserve, the cap on rate limit storage, and quotas for named keys (keys/quota.ts). Wall-clock
+ *    reserve, the cap on rate limit storage, and quotas for named keys (space/quota.ts). Wall-clock
  *    time (clock-operations.ts). TTLs that include downtime, and expiry at a fixed time
  *    (leases/key-ttls.ts).
  * 4. Queue limits and groups (queues/), fixed-time deadlines that follow a clock correction, and
@@ -17,16 +17,16 @@
  *    `waitingPerGroup`, and queue totals. The data of completed jobs is dropped when space runs low
  *    (queues/).
  * 6. The data of completed jobs is dropped only for a write that needs the space
- *    (queues/make-space.ts). The memory of queues and groups counts toward the store's quota
+ *    (space/make-space.ts). The memory of queues and groups counts toward the store's quota
  *    (index-charges.ts). `bytesPerGroup`, the sizes of groups in "queue-query", `needsLevel6`
  *    in "take", and `failedAt` and end notes in "sweep". The count of crashes, suspects in
  *    "queue-query", and waking workers when a group's pause expires. The quota's surcharge.
  * 7. No new operations. Lower charges for groups, a surcharge that yields to them, and restores
- *    beyond the quota (size-rules.ts). No quota refuses moving a job (queues/job-moves.ts).
+ *    beyond the quota (size-rules.ts). No quota refuses moving a job (space/job-moves.ts).
  * 8. `coalesce` in "schedule" (queues/coalesce.ts).
  * 9. No new operations. The keys under a reserved prefix are cache entries (cache-keys.ts), which
  *    the store evicts, and which the rights of named keys cover. Rate limits and a schedule's
- *    waiting run may use the reserve (keys/reserve.ts). A transaction records a put of a channel's
+ *    waiting run may use the reserve (space/reserve.ts). A transaction records a put of a channel's
  *    key even if it deletes the key again (channel-keys.ts), and named keys cover channels too.
  * 10. "incr" gives its expiry to a key that has neither an expiry nor a lease (increment.ts). A
  *    coalesced job gets the new name, and replaces its key's failed jobs when it starts
@@ -34,7 +34,7 @@
  *    errors give way to other writes (queues/droppable-parts.ts). The lineage records whether an
  *    operator has restored the store (lineage.ts). The counters of the limiters' windows are evicted
  *    (counter-keys.ts), and both they and cache entries go before the data of jobs
- *    (caches/eviction.ts). The rate limits' share counts TTLs, and applies to named keys too.
+ *    (space/eviction.ts). The rate limits' share counts TTLs, and applies to named keys too.
  *    "cache-check", and `unwrittenSince` in a put's condition (caches/write-log.ts).
  * 11. `untilRevision` in "lease-revoke", "revoke-key-by-id", `untilMs` in "sweep", and comparing a
  *    job's delay.

@@ -178,7 +178,7 @@ export const expiryTtlsMax = 4000;
  */
 export const expiryRange = { min: 1e11, max: Date.UTC(4000, 0) } as const;
 
-/** Returns the size of the reserve (keys/reserve.ts) above a quota. */
+/** Returns the size of the reserve (space/reserve.ts) above a quota. */
 export const reserveBytesOf = (quotaBytes: number): number =>
   Math.min(16 << 20, Math.max(256 << 10, Math.floor(quotaBytes / 16)));
 

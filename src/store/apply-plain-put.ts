@@ -15,11 +15,12 @@ import { queuesPrefix } from "../operations/queues/names-in-keys.ts";
 import { coversKeyBytes } from "../operations/rights.ts";
 import { itemBytes } from "../operations/sizes/size-rules.ts";
 import type { Actor } from "./access/access-table.ts";
-import { refuseEntry, trimCaches, usageOf } from "./caches/eviction.ts";
-import { fitsQuotas, shortageOfWrites } from "./keys/quota.ts";
 import { limitHistory } from "./keys/retention.ts";
 import { detachKey } from "./leases/leases.ts";
-import { makeSpace } from "./queues/make-space.ts";
+import { refuseEntry } from "./space/entry-space.ts";
+import { trimCaches, usageOf } from "./space/eviction.ts";
+import { makeSpace } from "./space/make-space.ts";
+import { fitsQuotas, shortageOfWrites } from "./space/quota.ts";
 import type { Store } from "./store.ts";
 import { markTime } from "./time/revision-times.ts";
 

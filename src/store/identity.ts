@@ -27,9 +27,9 @@ import { type Lineage, type Origin, withMembers } from "../operations/lineage.ts
 import { type JumpOperation, unixMsOfJump } from "../operations/revision-jump.ts";
 import type { Configuration } from "../raft/types.ts";
 import { deleteUnboundedRange, type Keyspace } from "./keys/keyspace.ts";
-import { resumeQuota } from "./keys/quota.ts";
 import type { EntryContext } from "./leases/lease-commands.ts";
 import { removeLease } from "./leases/leases.ts";
+import { resumeQuota } from "./space/reserve.ts";
 
 type Store = Keyspace & {
   readonly sessions: Sessions<Reply>;

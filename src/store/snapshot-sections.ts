@@ -32,7 +32,7 @@
  *
  * RESERVE BLOCK (kind 32, level 3): one if the store has used its reserve.
  *
- *     0  u48  `reserveBase` (keys/quota.ts)     6  u48  `lockReserveBase`, if set (level 7)
+ *     0  u48  `reserveBase` (space/usage.ts)    6  u48  `lockReserveBase`, if set (level 7)
  *
  * CLIENT URLS BLOCK (kind 22, level 2): one if any member has client URLs. See `memberUrlsSchema`
  * in encoding.ts.

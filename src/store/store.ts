@@ -68,7 +68,6 @@ import { actorOfAuthor, isDenial } from "./access/actors.ts";
 import { authorize, isLeaseVisible } from "./access/permissions.ts";
 import { answerUserQuery, applyUserChange } from "./access/user-operations.ts";
 import { checkEntry } from "./caches/check-entry.ts";
-import { evictForDeletion, refuseEntry, trimCaches, usageOf } from "./caches/eviction.ts";
 import { compactReservedChanges } from "./caches/reserved-prefix.ts";
 import { WriteLog } from "./caches/write-log.ts";
 import { applyJump, applyRestoreStep, applyStoreId } from "./identity.ts";
@@ -90,14 +89,6 @@ import {
   viewAt,
 } from "./keys/keyspace.ts";
 import { measurePrefixes } from "./keys/prefix-sizes.ts";
-import {
-  changeCharges,
-  changeQuota,
-  isCounter,
-  refuseAuthor,
-  type StoreFull,
-  shortageOfGrowth,
-} from "./keys/quota.ts";
 import { cacheIntervals, rateLimitIntervals } from "./keys/range-sizes.ts";
 import { keepHistory, limitHistory, type Retention } from "./keys/retention.ts";
 import { convertLeases, listLeasesAndTtls } from "./leases/key-ttls.ts";
@@ -110,10 +101,15 @@ import {
 } from "./leases/lease-commands.ts";
 import { hasLease, type Lease, listLeaseKeys } from "./leases/leases.ts";
 import { dropPayloads } from "./old-levels/level-5-payloads.ts";
-import { makeSpace } from "./queues/make-space.ts";
-import { reportedKeyBytes } from "./queues/payloads.ts";
 import { answerQueueQuery } from "./queues/queries.ts";
 import { replyBytes } from "./reply-bytes.ts";
+import { refuseEntry } from "./space/entry-space.ts";
+import { evictForDeletion, trimCaches, usageOf } from "./space/eviction.ts";
+import { makeSpace } from "./space/make-space.ts";
+import { refuseAuthor, type StoreFull, shortageOfGrowth } from "./space/quota.ts";
+import { isCounter } from "./space/rate-limit-share.ts";
+import { reportedKeyBytes } from "./space/reported-usage.ts";
+import { changeCharges, changeQuota } from "./space/reserve.ts";
 import {
   realTime,
   type StoreClock,

@@ -44,9 +44,8 @@ import {
 import { type QueueRules, queueRulesAt } from "../operations/queues/queue-rules.ts";
 import type { TimedReply } from "../operations/queues/timed-steps.ts";
 import { type AdmitStep, type AdmittedReply, admit } from "../operations/rate-window.ts";
-import { EntrySpace } from "./caches/entry-space.ts";
-import { evictForDeletion } from "./caches/eviction.ts";
 import { type KeyTable, nextVersion } from "./keys/key-table.ts";
+import type { KeyWrite } from "./keys/key-writes.ts";
 import {
   createDeletionBudget,
   type DeletionBudget,
@@ -60,14 +59,6 @@ import {
   putValue,
 } from "./keys/keyspace.ts";
 import { mergeKeys, OrderedKeys } from "./keys/ordered-keys.ts";
-import {
-  growthOfWrites,
-  isCounter,
-  refuseAdmissions,
-  shortageOfWrites,
-  usedBytes,
-} from "./keys/quota.ts";
-import type { KeyWrite } from "./keys/reserve.ts";
 import type { EntryContext } from "./leases/lease-commands.ts";
 import { hasRoomForKeys, type Leases } from "./leases/leases.ts";
 import { TransactionLeases } from "./leases/transaction-leases.ts";
@@ -78,8 +69,6 @@ import { type CompletionNote, expireCompletedJobs, noteOf } from "./queues/compl
 import { addCrashes, queueOfExpiredLeases } from "./queues/crash-count.ts";
 import { GroupCaps } from "./queues/group-cap.ts";
 import { delayOf, type EntryTime } from "./queues/job-delay.ts";
-import { planDrops } from "./queues/make-space.ts";
-import { dropData } from "./queues/payloads.ts";
 import type { QueueTable } from "./queues/queue-table.ts";
 import type { QueueView } from "./queues/queue-view.ts";
 import { sweep } from "./queues/sweep.ts";
@@ -87,6 +76,13 @@ import { type QueueTake, takeJobs } from "./queues/take-jobs.ts";
 import { finishJobChanges } from "./queues/transaction-end.ts";
 import { replyBytes } from "./reply-bytes.ts";
 import { applyScheduleStep, type Schedule, type Take } from "./schedule.ts";
+import { dropData } from "./space/drop-data.ts";
+import { EntrySpace } from "./space/entry-space.ts";
+import { evictForDeletion } from "./space/eviction.ts";
+import { planDrops } from "./space/make-space.ts";
+import { shortageOfWrites } from "./space/quota.ts";
+import { isCounter, refuseAdmissions } from "./space/rate-limit-share.ts";
+import { growthOfWrites, usedBytes } from "./space/usage.ts";
 
 type Transaction = Extract<Operation, { kind: "txn" }>;
 type Refused = Extract<Reply, { kind: "txn-refused" }>;

@@ -18,7 +18,7 @@ import { parseNodeStatus } from "../../src/client/status/node-status.ts";
 import { listAllKeys, putOperation } from "../../src/operations/command.ts";
 import { noIdentity } from "../../src/operations/identity.ts";
 import { splitLeaseId } from "../../src/operations/lease-tags.ts";
-import { savedBytes, storedBytes, usedBytes } from "../../src/store/keys/quota.ts";
+import { savedBytes, storedBytes, usedBytes } from "../../src/store/space/usage.ts";
 import { createSite as createRestoreSite, memoryTarget } from "../support/harness/restore-site.ts";
 import { sampled } from "../support/harness/sweep.ts";
 import { jobs, putOf } from "../unit/store/job-keys.ts";

@@ -1,5 +1,5 @@
 /**
- * Predicts the size of the store after a restore, as the quota counts it (store/keys/quota.ts).
+ * Predicts the size of the store after a restore, as the quota counts it (store/space/usage.ts).
  */
 import type { ClusterSpace } from "../../client/status/cluster-space.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../../operations/command.ts";

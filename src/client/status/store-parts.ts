@@ -1,7 +1,7 @@
 /**
  * Splits the size of a node's store into parts that add up to one total, for `status`, the metrics
  * and the web UI. The size that alerts use (`space.usedBytes`) is not that total, because it caps the
- * data that gives way to other writes (store/queues/payloads.ts).
+ * data that gives way to other writes (store/space/reported-usage.ts).
  */
 
 import { pluralize } from "../../base/plural.ts";

@@ -1,6 +1,6 @@
 /**
  * Defines the parts of a job's record that the store may drop when it needs space
- * (store/queues/make-space.ts): the data of a completed job and, at feature level 10 and above, the
+ * (store/space/make-space.ts): the data of a completed job and, at feature level 10 and above, the
  * details of a job's errors. A failed job keeps the beginning of its last error's message.
  *
  * A running job is never changed, because its worker relies on the revision of its key.

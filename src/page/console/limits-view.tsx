@@ -45,7 +45,7 @@ export function Remedy({ top }: { readonly top: TopUser | null | undefined }) {
   return remedy === null ? null : <WithCommands text={` ${formatAdvice(remedy, clusterFlags)} `} />;
 }
 
-/** Explains the sizes that the nodes report only in the form for warnings (store/queues/payloads.ts). */
+/** Explains the sizes that nodes report only for warnings (store/space/reported-usage.ts). */
 export function CappedNote() {
   return (
     <p class="note">

@@ -18,8 +18,8 @@ import {
 } from "../../operations/access-commands.ts";
 import { type Rights, rightsOf } from "../../operations/rights.ts";
 import { array, positive, text, union, type ValueOf } from "../../protocol/schema.ts";
-import type { KeyQuota } from "../keys/quota.ts";
 import { RangeSizes } from "../keys/range-sizes.ts";
+import type { KeyQuota } from "../space/usage.ts";
 import { type UserRights, UserTable } from "./user-table.ts";
 
 /** The identity that an operation runs as: a principal, or a child key of a named key. */

@@ -22,14 +22,14 @@ import type { Announcement } from "../../protocol/peer-messages.ts";
 import type { SpaceBreakdown } from "../../protocol/status.ts";
 import type { Fact } from "../../replica/fact-keeper.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
+import { reportedStoreBytes } from "../space/reported-usage.ts";
 import {
   evictableBytes,
   type SizedKeys,
   savedBytes,
   storedBytes,
   surcharge,
-} from "../keys/quota.ts";
-import { reportedStoreBytes } from "../queues/payloads.ts";
+} from "../space/usage.ts";
 import type { Store } from "../store.ts";
 import { DropLog } from "./drop-log.ts";
 

@@ -1,4 +1,4 @@
-/** Tells the operator that the store has dropped data or errors of jobs (queues/payloads.ts). */
+/** Tells the operator that the store has dropped data or errors of jobs (space/drop-data.ts). */
 import { formatBytes } from "../../base/byte-size.ts";
 import { addMs, distantPast, type Millis } from "../../base/ids.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";

@@ -11,7 +11,7 @@ import type { FeatureLevel } from "../../base/ids.ts";
 import { type Capacity, quotaWarningShare } from "../../machine/quota.ts";
 import { reserveBytesOf } from "../../operations/limits.ts";
 import type { FactHost } from "../../replica/machine-definition.ts";
-import { reportedStoreBytes } from "../queues/payloads.ts";
+import { reportedStoreBytes } from "../space/reported-usage.ts";
 import type { Store } from "../store.ts";
 import { capacityFact } from "./capacity.ts";
 

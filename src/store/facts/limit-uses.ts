@@ -24,10 +24,10 @@ import { covers, type Intervals, prefixInterval } from "../../operations/rights.
 import { sizeRulesAt } from "../../operations/sizes/size-rules.ts";
 import { groupOf, LargestPrefixes } from "../../operations/sizes/sizes-read.ts";
 import { measurePrefixes } from "../keys/prefix-sizes.ts";
-import { rateLimitBytes } from "../keys/quota.ts";
 import type { Lease } from "../leases/leases.ts";
-import { reportedKeyBytes, reportedStoreBytes } from "../queues/payloads.ts";
 import { largestQueues, measureGroups } from "../queues/queries.ts";
+import { rateLimitBytes } from "../space/rate-limit-share.ts";
+import { reportedKeyBytes, reportedStoreBytes } from "../space/reported-usage.ts";
 import type { Store } from "../store.ts";
 
 /**

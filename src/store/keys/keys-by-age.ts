@@ -1,6 +1,6 @@
 /**
- * Orders keys by age, so that the store can free the oldest ones first (caches/eviction.ts and
- * queues/make-space.ts). Keys of the same age are in alphabetical order.
+ * Orders keys by age, so that the store can free the oldest ones first (space/).
+ * Keys of the same age are in alphabetical order.
  */
 import { accessLimits } from "../../operations/access-commands.ts";
 import { digits, formatDue } from "../../operations/queues/timed-steps.ts";
@@ -32,13 +32,13 @@ export class KeysByAge {
     this.#items.remove(formatDue(time) + key);
   }
 
-  /** Yields the keys, starting with the oldest. */
-  *oldest(): Generator<string, undefined> {
-    for (const item of this.#items.keysFrom("")) yield item.slice(digits);
+  /** Yields the keys, starting with the oldest. With `intervals`, yields only the keys in them. */
+  *oldest(intervals?: Intervals): Generator<string, undefined> {
+    if (intervals !== undefined) yield* this.#oldestIn(intervals);
+    else for (const item of this.#items.keysFrom("")) yield item.slice(digits);
   }
 
-  /** Like `oldest`, but yields only the keys in `intervals`. */
-  *oldestIn(intervals: Intervals): Generator<string, undefined> {
+  *#oldestIn(intervals: Intervals): Generator<string, undefined> {
     let isFirst = true;
     for (const item of this.#items.keysFrom(this.#cursors.get(intervals) ?? "")) {
       const key = item.slice(digits);

@@ -24,13 +24,9 @@ import { withLeaseTag } from "../../operations/lease-tags.ts";
 import { attachedKeyBytes } from "../../operations/sizes/size-rules.ts";
 import { attachKey, createLeases, detachKey } from "../leases/leases.ts";
 import { QueueTable } from "../queues/queue-table.ts";
+import { deletionBytes, tombstoneBytes, unboundedDeletionBytesMax } from "../space/tombstones.ts";
+import type { SizedKeys } from "../space/usage.ts";
 import { KeyTable } from "./key-table.ts";
-import {
-  deletionBytes,
-  type SizedKeys,
-  tombstoneBytes,
-  unboundedDeletionBytesMax,
-} from "./quota.ts";
 import { Slices } from "./slices.ts";
 
 export type Keyspace = SizedKeys & { slices: Slices };

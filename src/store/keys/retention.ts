@@ -6,7 +6,7 @@
  */
 import type { Millis, Revision } from "../../base/ids.ts";
 import { quotaBytesOf } from "../../machine/quota.ts";
-import { type SizedKeys, usedBytesWithCaches } from "./quota.ts";
+import { type SizedKeys, usedBytesWithCaches } from "../space/usage.ts";
 
 /** Records the revision that the store had at a given cluster time. */
 export type RevisionMark = { readonly time: Millis; readonly revision: Revision };

@@ -11,11 +11,11 @@ import {
 } from "../../operations/command.ts";
 import { isLockKey } from "../../operations/lock-keys.ts";
 import { sizeRulesAt } from "../../operations/sizes/size-rules.ts";
-import { refuseEntry } from "../caches/eviction.ts";
 import { deleteKeys, type Keyspace } from "../keys/keyspace.ts";
-import { shortageOfLease, shortageOfWrites } from "../keys/quota.ts";
-import { makeSpace } from "../queues/make-space.ts";
 import { wakeAfterPauses } from "../queues/pause-expiry.ts";
+import { refuseEntry } from "../space/entry-space.ts";
+import { makeSpace } from "../space/make-space.ts";
+import { shortageOfLease, shortageOfWrites } from "../space/quota.ts";
 import type { StoreClock } from "../time/clock.ts";
 import { realTime, wallClockTimeOf } from "../time/clock.ts";
 import { renewTtl, ttlFor } from "./key-ttls.ts";

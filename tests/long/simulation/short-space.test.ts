@@ -6,7 +6,7 @@ import { expect, spyOn, test } from "bun:test";
 import { formatMetrics } from "../../../src/diagnostics/metrics.ts";
 import { PermanentError } from "../../../src/index.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { usedBytes } from "../../../src/store/space/usage.ts";
 import { useWarnings } from "../../unit/library/jobs/support.ts";
 import { errorOf, times, useBench } from "../../unit/library/recipe-support.ts";
 

@@ -5,7 +5,7 @@
  */
 import { type Random, seededRandom } from "../../../src/base/random.ts";
 import type { AddedJob, Boat, Job, JobOptions, Queue, Worker } from "../../../src/index.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { usedBytes } from "../../../src/store/space/usage.ts";
 import { fill, leaderStore, useUpJobReserve } from "./programs/ballast.ts";
 import type { Failure } from "./programs/play.ts";
 import { type Build, ownBuild } from "./programs/released.ts";

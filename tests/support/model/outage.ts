@@ -9,7 +9,7 @@ import { unlessFull } from "../../../src/library/queue/jobs.ts";
 import { floorLevel, latestLevel } from "../../../src/machine/feature-level.ts";
 import { quotaBytesOf } from "../../../src/machine/quota.ts";
 import { reserveBytesOf } from "../../../src/operations/limits.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { usedBytes } from "../../../src/store/space/usage.ts";
 import { addGroups, fill, leaderStore, useUpJobReserve } from "./programs/ballast.ts";
 import type { Failure } from "./programs/play.ts";
 import { type Build, ownBuild } from "./programs/released.ts";

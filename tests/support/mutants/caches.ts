@@ -20,9 +20,9 @@ export const cacheMutants: readonly Mutant[] = [
   {
     name: "cache-causes-refusal",
     why: "The quota counts entries when it judges another write.",
-    file: "store/keys/quota.ts",
+    file: "store/space/quota.ts",
     before: "usedBytes(store) + growthBytes - quotaBytesOf(quota)",
-    after: "usedBytesWithCaches(store) + growthBytes - quotaBytesOf(quota)",
+    after: "store.keys.caches.valueLengths + usedBytes(store) + growthBytes - quotaBytesOf(quota)",
   },
   {
     name: "cache-ignores-lower-quota",
@@ -34,14 +34,14 @@ export const cacheMutants: readonly Mutant[] = [
   {
     name: "cache-of-another-key-evicted",
     why: "A named key at its quota evicts the entries of other applications.",
-    file: "store/caches/eviction.ts",
-    before: "owner === null ? byAge.oldest() : byAge.oldestIn(owner.intervals)",
+    file: "store/space/eviction.ts",
+    before: "byAge.oldest(owner?.intervals)",
     after: "byAge.oldest()",
   },
   {
     name: "cache-keeps-older-value",
     why: "A value that cannot be stored leaves the older one in place.",
-    file: "store/caches/eviction.ts",
+    file: "store/space/entry-space.ts",
     before: "if (full !== null) deleteKey(store, entry.key, revision);",
     after: "",
   },

@@ -10,7 +10,7 @@ import { concat, decodeUtf8 } from "../../../src/base/bytes.ts";
 import { noRevision, revision } from "../../../src/base/ids.ts";
 import * as questions from "../../../src/cli/confirm.ts";
 import { changePageSchema } from "../../../src/operations/watch-messages.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { usedBytes } from "../../../src/store/space/usage.ts";
 import { setQuota } from "../../../src/store/store.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import { client, FakeCluster } from "./client-support.ts";

@@ -11,15 +11,10 @@ import {
   itemBytesBy,
   sizeRulesAt,
 } from "../../../src/operations/sizes/size-rules.ts";
-import {
-  savedBytes,
-  storedBytes,
-  tombstoneBytes,
-  unboundedDeletionBytesMax,
-  usedBytes,
-} from "../../../src/store/keys/quota.ts";
 import { lockIntervals } from "../../../src/store/keys/range-sizes.ts";
 import { Slices } from "../../../src/store/keys/slices.ts";
+import { tombstoneBytes, unboundedDeletionBytesMax } from "../../../src/store/space/tombstones.ts";
+import { savedBytes, storedBytes, usedBytes } from "../../../src/store/space/usage.ts";
 import { readStore } from "../../../src/store/store.ts";
 import { createKey, put, SessionStore } from "./session-store.ts";
 

@@ -6,14 +6,10 @@ import {
   windowKeyOf,
 } from "../../../src/operations/counter-keys.ts";
 import { reserveBytesOf } from "../../../src/operations/limits.ts";
-import { mustTrimCaches } from "../../../src/store/caches/eviction.ts";
-import {
-  cacheBytes,
-  rateLimitBytes,
-  usedBytes,
-  windowCounterBytes,
-} from "../../../src/store/keys/quota.ts";
 import { rateLimitIntervals } from "../../../src/store/keys/range-sizes.ts";
+import { mustTrimCaches } from "../../../src/store/space/eviction.ts";
+import { rateLimitBytes } from "../../../src/store/space/rate-limit-share.ts";
+import { cacheBytes, usedBytes, windowCounterBytes } from "../../../src/store/space/usage.ts";
 import { setLevel } from "../../../src/store/store.ts";
 import { createKey, put, SessionStore } from "./session-store.ts";
 

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { seededRandom } from "../../../src/base/random.ts";
 import { freeIndexBytes, sixthLevelCharges } from "../../../src/operations/sizes/index-charges.ts";
-import { storedBytes, usedBytes } from "../../../src/store/keys/quota.ts";
+import { storedBytes, usedBytes } from "../../../src/store/space/usage.ts";
 import { setLevel } from "../../../src/store/store.ts";
 import { sampled } from "../../support/harness/sweep.ts";
 import { jobs, putOf } from "./job-keys.ts";

@@ -12,7 +12,7 @@ import {
   returnedKey,
 } from "../../../src/operations/queues/queue-keys.ts";
 import { workLimits } from "../../../src/replica/admission/limits.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { usedBytes } from "../../../src/store/space/usage.ts";
 import { StoreWork } from "../../../src/store/work.ts";
 import { sampled } from "../../support/harness/sweep.ts";
 import { keys, plainRank, Queue, times } from "./queue-store.ts";

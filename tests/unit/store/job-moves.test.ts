@@ -2,8 +2,8 @@
 import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { putOperation } from "../../../src/operations/command.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
-import { isJobMove } from "../../../src/store/queues/job-moves.ts";
+import { isJobMove } from "../../../src/store/space/job-moves.ts";
+import { usedBytes } from "../../../src/store/space/usage.ts";
 import { stamp } from "./job-keys.ts";
 import { keys, times } from "./queue-store.ts";
 import { createKey, put, SessionStore } from "./session-store.ts";

@@ -14,13 +14,13 @@ import {
 import { decodeCommand } from "../../../src/operations/encoding.ts";
 import { storeCodec } from "../../../src/operations/messages.ts";
 import { changePageSchema } from "../../../src/operations/watch-messages.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { StoreMachine } from "../../../src/store/machine.ts";
 import {
   restoreStore,
   StoreSerializer,
   visitSections,
 } from "../../../src/store/snapshot-sections.ts";
+import { usedBytes } from "../../../src/store/space/usage.ts";
 import { applyCommand, createStore, readStore, setLevel } from "../../../src/store/store.ts";
 import { readChangePage } from "../../../src/store/watches/change-pages.ts";
 

@@ -21,7 +21,7 @@ test("the oldest keys in a range are found, whatever was searched, added and rem
         if (!times.delete(key)) times.set(key, time);
         const all = [...times.keys()].sort().sort((x, y) => times.get(x) - times.get(y));
         expect([...byAge.oldest()]).toEqual(all);
-        expect([...byAge.oldestIn(ranges[prefix])]).toEqual(all.filter((one) => one[0] === prefix));
+        expect([...byAge.oldest(ranges[prefix])]).toEqual(all.filter((one) => one[0] === prefix));
       }
     }),
     { numRuns: 50 },

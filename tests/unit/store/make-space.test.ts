@@ -4,9 +4,9 @@ import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { putOperation } from "../../../src/operations/command.ts";
 import { reserveBytesOf } from "../../../src/operations/limits.ts";
 import { StoreUses } from "../../../src/store/facts/limit-uses.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { mustDropPayloads } from "../../../src/store/old-levels/level-5-payloads.ts";
-import { reportedKeyBytes, reportedStoreBytes } from "../../../src/store/queues/payloads.ts";
+import { reportedKeyBytes, reportedStoreBytes } from "../../../src/store/space/reported-usage.ts";
+import { usedBytes } from "../../../src/store/space/usage.ts";
 import { Queue, times } from "./queue-store.ts";
 import { createKey, put } from "./session-store.ts";
 

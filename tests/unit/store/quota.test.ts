@@ -11,8 +11,8 @@ import {
 } from "../../../src/operations/command.ts";
 import { encodeCommand } from "../../../src/operations/encoding.ts";
 import { storeCodec } from "../../../src/operations/messages.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
+import { usedBytes } from "../../../src/store/space/usage.ts";
 import { put, SessionStore } from "./session-store.ts";
 
 const quotaOf = (memoryBytes: number, diskBytes = memoryBytes, historyBytes = 1 << 20) =>

@@ -7,8 +7,8 @@ import { expect, test } from "bun:test";
 import { inspect } from "node:util";
 import { decodeCommand, replySchema } from "../../../src/operations/encoding.ts";
 import { limitsAt } from "../../../src/operations/levels.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
+import { usedBytes } from "../../../src/store/space/usage.ts";
 import { recordings } from "../../support/harness/application-data.ts";
 import {
   type LogEvent,

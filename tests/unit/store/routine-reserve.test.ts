@@ -6,7 +6,7 @@ import { runTrigger } from "../../../src/library/queue/schedules.ts";
 import { putOperation } from "../../../src/operations/command.ts";
 import { reserveBytesOf } from "../../../src/operations/limits.ts";
 import { parseTrigger, timedNameKey } from "../../../src/operations/queues/queue-keys.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { usedBytes } from "../../../src/store/space/usage.ts";
 import { keys, Queue } from "./queue-store.ts";
 import { put } from "./session-store.ts";
 

@@ -7,8 +7,8 @@ import { featureLevel } from "../../../src/base/ids.ts";
 import type { Operation, TxnOperation } from "../../../src/operations/command.ts";
 import { levelOfOperation } from "../../../src/operations/levels.ts";
 import { waiterKey } from "../../../src/operations/lock-keys.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
 import { Slices } from "../../../src/store/keys/slices.ts";
+import { usedBytes } from "../../../src/store/space/usage.ts";
 import { fc } from "../../support/harness/properties.ts";
 import { createKey, put, SessionStore } from "./session-store.ts";
 

@@ -19,7 +19,7 @@ import {
 import { operationToSexp, parseOperation } from "../../../src/operations/sexpr.ts";
 import { validateOperation } from "../../../src/operations/validation.ts";
 import { KeyTable } from "../../../src/store/keys/key-table.ts";
-import { usedBytes } from "../../../src/store/keys/quota.ts";
+import { usedBytes } from "../../../src/store/space/usage.ts";
 import { sampled, sweep } from "../../support/harness/sweep.ts";
 import { type Job, keys, plainRank, Queue, times } from "./queue-store.ts";
 

@@ -9,8 +9,8 @@ import type { Operation, StoreCommand } from "../../../../src/operations/command
 import { decodeCommand } from "../../../../src/operations/encoding.ts";
 import type { Entry } from "../../../../src/raft/types.ts";
 import { limitsOf } from "../../../../src/simulator/server.ts";
-import { cacheBytes, usedBytes, windowCounterBytes } from "../../../../src/store/keys/quota.ts";
 import { StoreMachine } from "../../../../src/store/machine.ts";
+import { cacheBytes, usedBytes, windowCounterBytes } from "../../../../src/store/space/usage.ts";
 import type { Store } from "../../../../src/store/store.ts";
 import { computeContentHash } from "../../harness/content-hash.ts";
 import type { Coverage } from "../coverage.ts";

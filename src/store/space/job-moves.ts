@@ -20,12 +20,8 @@ import {
   type QueueKeys,
   queueKeysOf,
 } from "../../operations/queues/queue-keys.ts";
-import {
-  bookkeepingAt,
-  controlItemBytesMax,
-  type KeyWrites,
-  type StoredKeys,
-} from "../keys/reserve.ts";
+import type { KeyWrites } from "../keys/key-writes.ts";
+import { bookkeepingAt, controlItemBytesMax, type StoredKeys } from "./queue-writes.ts";
 
 const jobKinds: ReadonlySet<QueueKeyKind> = new Set([
   "waiting",

@@ -14,7 +14,8 @@ import {
   waitingKey,
 } from "../../operations/queues/queue-keys.ts";
 import type { KeyTable } from "../keys/key-table.ts";
-import { bookkeepingAt, controlItemBytesMax, type KeyWrites } from "../keys/reserve.ts";
+import type { KeyWrites } from "../keys/key-writes.ts";
+import { bookkeepingAt, controlItemBytesMax } from "./queue-writes.ts";
 
 type Part = "schedule" | "trigger" | "job" | "pointer";
 

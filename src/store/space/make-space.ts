@@ -5,7 +5,7 @@
  * nothing is freed for a write that is refused anyway.
  *
  * `planDrops` decides before the write whether a quota refuses it, as if the store had no evictable
- * keys. Those give way after the write (caches/eviction.ts).
+ * keys. Those give way after the write (eviction.ts).
  */
 import type { Revision } from "../../base/ids.ts";
 import { reserveBytesOf } from "../../operations/limits.ts";
@@ -14,8 +14,9 @@ import { queueRulesAt } from "../../operations/queues/queue-rules.ts";
 import { covers, keyInterval } from "../../operations/rights.ts";
 import { droppableCharge } from "../../operations/sizes/index-charges.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
-import { extraBytes, type Overrun, type Shortage, type StoreFull } from "../keys/quota.ts";
-import { dropData } from "./payloads.ts";
+import { dropData } from "./drop-data.ts";
+import type { Overrun, Shortage, StoreFull } from "./quota.ts";
+import { extraBytes, type KeyQuota } from "./usage.ts";
 
 /**
  * Dropping a job's data rewrites its whole record, and the old record stays in memory until the
@@ -29,12 +30,18 @@ export type Drops = { readonly kind: "drops"; readonly keys: readonly string[] }
 
 const noDrops: Drops = { kind: "drops", keys: [] };
 
+/** Chooses one more key to give way at each step, and ends when no key is left. */
+export type Steps = Iterator<void>;
+
+export function chooseUntil(steps: Steps, isEnough: () => boolean): void {
+  while (!isEnough()) if (steps.next().done) return;
+}
+
 /** The jobs that one command has chosen so far, and the space that dropping their data frees. */
 export class JobChoice {
   readonly jobs = new Set<string>();
-  /** The freed space as a named key's quota counts it. */
-  keyBytes = 0;
-  #dataBytes = 0;
+  /** The size of the dropped parts, which is the freed space as a named key's quota counts it. */
+  dataBytes = 0;
   #indexBytes = 0;
   #rewritableBytes: number;
   readonly #store: Keyspace;
@@ -53,23 +60,25 @@ export class JobChoice {
     const store = this.#store;
     const indexBytes =
       this.#indexBytes === 0 ? 0 : extraBytes(store) - extraBytes(store, -this.#indexBytes);
-    return this.#dataBytes + indexBytes;
+    return this.dataBytes + indexBytes;
   }
 
-  /** Chooses jobs until `isEnough` returns true, or the limit on rewritten records is reached. */
-  addJobs(oldest: Iterable<string>, isEnough: () => boolean): void {
-    if (isEnough()) return;
-    for (const key of oldest) {
+  /**
+   * Chooses one more job at each step, the oldest first, until the limit on rewritten records is
+   * reached. With `owner`, only the jobs of that named key are chosen.
+   */
+  *steps(owner: KeyQuota | null): Steps {
+    const { keys, queues } = this.#store;
+    for (const key of queues.droppable.byAge.oldest(owner?.intervals)) {
       if (this.#rewritableBytes <= 0) return;
       if (this.#isSpared(key) || this.jobs.has(key)) continue;
-      const value = this.#store.keys.valueViewOf(key)!;
-      const bytes = droppableBytesOf(key, value, this.#store.queues.dropRules);
+      const value = keys.valueViewOf(key)!;
+      const bytes = droppableBytesOf(key, value, queues.dropRules);
       this.jobs.add(key);
-      this.keyBytes += bytes;
-      this.#dataBytes += bytes;
+      this.dataBytes += bytes;
       this.#indexBytes += droppableCharge(key.length);
       this.#rewritableBytes -= key.length + value.length;
-      if (isEnough()) return;
+      yield;
     }
   }
 }
@@ -105,17 +114,15 @@ export function planDrops(store: Keyspace, shortage: Shortage | null): Drops | S
   const written = new Set(writtenKeys);
   const choice = new JobChoice(store, growthBytes, (key) => written.has(key));
   /** Chooses jobs until an overrun is made up for. Returns false if too much is still missing. */
-  const choose = (oldest: Iterable<string>, overrun: Overrun, quotaBytes: number): boolean => {
-    const freedBytes = (): number => (overrun === ofStore ? choice.storeBytes : choice.keyBytes);
-    choice.addJobs(oldest, () => freedBytes() >= overrun.bytes);
+  const choose = (owner: KeyQuota | null, overrun: Overrun, quotaBytes: number): boolean => {
+    const freedBytes = (): number => (owner === null ? choice.storeBytes : choice.dataBytes);
+    chooseUntil(choice.steps(owner), () => freedBytes() >= overrun.bytes);
     // A quota that was lowered can be exceeded by any amount. The write then only has to make up
     // for its own growth.
     return freedBytes() >= Math.min(growthBytes, overrun.bytes - reserveBytesOf(quotaBytes));
   };
-  if (ofKey !== null && !choose(droppable.byAge.oldestIn(ownIntervals), ofKey, keyQuota!.bytes))
-    return ofKey.reply;
-  if (ofStore !== null && !choose(droppable.byAge.oldest(), ofStore, quota!.memoryBytes))
-    return ofStore.reply;
+  if (ofKey !== null && !choose(keyQuota, ofKey, keyQuota!.bytes)) return ofKey.reply;
+  if (ofStore !== null && !choose(null, ofStore, quota!.memoryBytes)) return ofStore.reply;
   return { kind: "drops", keys: [...choice.jobs] };
 }
 

@@ -3,18 +3,12 @@
  * evicted and the data of all completed jobs was dropped, which eviction.ts does as far as
  * necessary. Entries never use the reserve.
  */
+import type { Revision } from "../../base/ids.ts";
 import { quotaBytesOf } from "../../machine/quota.ts";
 import { entryBytesBy } from "../../operations/sizes/size-rules.ts";
-import {
-  bytesOfKey,
-  cacheShareBytesOf,
-  type Growth,
-  refusalByKey,
-  refusalByStore,
-  type SizedKeys,
-  type StoreFull,
-  usedBytes,
-} from "../keys/quota.ts";
+import { deleteKey, type Keyspace } from "../keys/keyspace.ts";
+import { refusalByKey, refusalByStore, type StoreFull } from "./quota.ts";
+import { bytesOfKey, cacheShareBytesOf, type Growth, type SizedKeys, usedBytes } from "./usage.ts";
 
 export type NewEntry = {
   readonly key: string;
@@ -60,4 +54,18 @@ export class EntrySpace {
     this.#storeBytes -= storeBytes;
     return null;
   }
+}
+
+/**
+ * Checks that a cache entry can be stored. If it cannot, deletes the key's older value, which must
+ * not be served any longer, and returns a "store-full" reply.
+ */
+export function refuseEntry(
+  store: Keyspace,
+  entry: NewEntry,
+  revision: Revision,
+): StoreFull | null {
+  const full = new EntrySpace(store).take(entry);
+  if (full !== null) deleteKey(store, entry.key, revision);
+  return full;
 }

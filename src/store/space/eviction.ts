@@ -1,35 +1,32 @@
 /**
  * Evicts cache entries (feature level 9) and the limiters' window counters (feature level 10). The
- * quotas judge a write as if the store had neither (keys/quota.ts), so they cannot cause a refusal.
- * After each command, `trimCaches` brings the store back within its quotas and shares.
+ * quotas judge a write as if the store had neither (quota.ts), so they cannot cause a refusal. After
+ * each command, `trimCaches` brings the store back within its quotas and shares.
  *
- * The keys that were written longest ago go first, and only as many as necessary. If a quota is
- * exceeded, cache entries go before window counters, which keep their reserve. The data of jobs
- * cannot be loaded again, and is dropped only for entries that the command itself has written. At
- * feature level 9, that data goes first.
+ * eviction-order.ts decides which part of the store gives way for a quota. Within a part, the keys
+ * that were written longest ago go first, and only as many as necessary.
  */
 import { nextRevision, type Revision } from "../../base/ids.ts";
 import { quotaBytesOf } from "../../machine/quota.ts";
 import { noLease } from "../../operations/command.ts";
 import { reserveBytesOf, windowCounterShare } from "../../operations/limits.ts";
 import { entryBytesBy } from "../../operations/sizes/size-rules.ts";
+import type { CacheIndex } from "../caches/cache-index.ts";
 import { type DeletionBudget, deleteKey, type Keyspace } from "../keys/keyspace.ts";
+import { routineShare } from "./allowances.ts";
+import { dropData } from "./drop-data.ts";
+import { evictionOrder } from "./eviction-order.ts";
+import { chooseUntil, JobChoice, type Steps } from "./make-space.ts";
+import { evictedBytesForDeletion } from "./tombstones.ts";
 import {
   bytesOfKey,
   cacheBytes,
   cacheBytesOfKey,
   cacheShareBytesOf,
-  evictedBytesForDeletion,
   type KeyQuota,
-  type StoreFull,
   usedBytes,
   windowCounterBytes,
-} from "../keys/quota.ts";
-import { reserveShares } from "../keys/reserve.ts";
-import { JobChoice } from "../queues/make-space.ts";
-import { dropData } from "../queues/payloads.ts";
-import type { CacheIndex } from "./cache-index.ts";
-import { EntrySpace, type NewEntry } from "./entry-space.ts";
+} from "./usage.ts";
 
 /** The keys of one index that a command has chosen so far, and the space that they free. */
 class KeyChoice {
@@ -49,12 +46,10 @@ class KeyChoice {
     this.#isSpared = isSpared;
   }
 
-  /** Chooses the oldest keys, or the oldest ones of a named key, until `isEnough` returns true. */
-  add(owner: KeyQuota | null, isEnough: () => boolean): void {
-    if (isEnough()) return;
+  /** Chooses one more key at each step, the oldest first. With `owner`, only that named key's. */
+  *steps(owner: KeyQuota | null): Steps {
     const { keys } = this.#store;
-    const { byAge } = this.#index;
-    for (const key of owner === null ? byAge.oldest() : byAge.oldestIn(owner.intervals)) {
+    for (const key of this.#index.byAge.oldest(owner?.intervals)) {
       if (this.#isSpared(key) || this.#chosen.has(key)) continue;
       const { from, to } = keys.valueRangeOf(key)!;
       const hasTtl = keys.leaseOf(key) !== noLease;
@@ -62,7 +57,7 @@ class KeyChoice {
       this.#chosen.add(key);
       this.itemBytes += keys.itemBytes(key.length, entry.valueLength);
       this.bytes += entryBytesBy(keys.sizeRules, entry);
-      if (isEnough()) return;
+      yield;
     }
   }
 
@@ -76,20 +71,6 @@ class KeyChoice {
       store.keys.withoutAuthor(() => deleteKey(store, chosen[at]!, revision)),
     );
   }
-}
-
-/**
- * Checks that a cache entry can be stored. If it cannot, deletes the key's older value, which must
- * not be served any longer, and returns a "store-full" reply.
- */
-export function refuseEntry(
-  store: Keyspace,
-  entry: NewEntry,
-  revision: Revision,
-): StoreFull | null {
-  const full = new EntrySpace(store).take(entry);
-  if (full !== null) deleteKey(store, entry.key, revision);
-  return full;
 }
 
 /** What counts toward one quota, which is the store's or a named key's. */
@@ -112,7 +93,7 @@ function quotaUsageOf(
   >,
 ): QuotaUsage {
   const { quotaBytes, reserveBytes, otherBytes, entryBytes, windowBytes } = sizes;
-  const reservedBytes = Math.min(windowBytes, Math.floor(reserveShares.routine * reserveBytes));
+  const reservedBytes = Math.min(windowBytes, Math.floor(routineShare * reserveBytes));
   const totalBytes = otherBytes + entryBytes + windowBytes - reservedBytes;
   return { quotaBytes, entryBytes, windowBytes, reservedBytes, totalBytes };
 }
@@ -221,7 +202,10 @@ class Trim {
   }
 
   fitCacheShare(excessBytes: number): void {
-    this.#entries.add(null, () => this.#entries.bytes >= Math.min(excessBytes, this.#bytesMax));
+    chooseUntil(
+      this.#entries.steps(null),
+      () => this.#entries.bytes >= Math.min(excessBytes, this.#bytesMax),
+    );
   }
 
   /** Fits the keys into a named key's quota, or into the store's if `owner` is null. */
@@ -229,29 +213,36 @@ class Trim {
     const entries = this.#entries;
     const windows = this.#windows;
     const jobs = this.#jobs;
-    windows.add(owner, () => windows.bytes >= Math.min(excessOfWindows(usage), this.#bytesMax));
+    const windowExcessBytes = Math.min(excessOfWindows(usage), this.#bytesMax);
+    chooseUntil(windows.steps(owner), () => windows.bytes >= windowExcessBytes);
 
     const wantedBytes = Math.min(usage.totalBytes - usage.quotaBytes, this.#bytesMax);
-    const yieldingBytes = usage.windowBytes - usage.reservedBytes;
-    const entryBytes = (): number => (owner === null ? entries.bytes : entries.itemBytes);
-    const jobBytes = (): number => (owner === null ? jobs.storeBytes : jobs.keyBytes);
-    const isEnough = (): boolean =>
-      entryBytes() + Math.min(windows.bytes, yieldingBytes) + jobBytes() >= wantedBytes;
-    const { evictsBeforeDropping } = this.#store.keys.sizeRules;
-    if (!evictsBeforeDropping) this.#addJobs(owner, isEnough);
-    // The check saves a search through the entries of all other applications.
-    if (usage.entryBytes > 0) entries.add(owner, isEnough);
-    windows.add(owner, () => isEnough() || windows.bytes >= yieldingBytes);
-    if (evictsBeforeDropping && entryBytes() < usage.entryBytes) this.#addJobs(owner, isEnough);
-  }
-
-  #addJobs(owner: KeyQuota | null, isEnough: () => boolean): void {
+    if (wantedBytes <= 0) return;
     const { keys, queues } = this.#store;
-    const { byAge } = queues.droppable;
-    if (owner === null) this.#jobs.addJobs(byAge.oldest(), isEnough);
-    // The check saves a search through the jobs of all other applications.
-    else if (keys.sizes.droppableBytesIn(owner.intervals) > 0)
-      this.#jobs.addJobs(byAge.oldestIn(owner.intervals), isEnough);
+    const yieldingBytes = usage.windowBytes - usage.reservedBytes;
+    const droppableBytes =
+      owner === null ? queues.droppable.bytes : keys.sizes.droppableBytesIn(owner.intervals);
+    const steps = {
+      entries: entries.steps(owner),
+      windows: windows.steps(owner),
+      jobs: jobs.steps(owner),
+    };
+    for (;;) {
+      const entryBytes = owner === null ? entries.bytes : entries.itemBytes;
+      const windowBytes = Math.min(windows.bytes, yieldingBytes);
+      const jobBytes = owner === null ? jobs.storeBytes : jobs.dataBytes;
+      if (entryBytes + windowBytes + jobBytes >= wantedBytes) return;
+      const left = {
+        entries: usage.entryBytes - entryBytes,
+        windows: yieldingBytes - windowBytes,
+        jobs: droppableBytes - jobs.dataBytes,
+      };
+      // Skipping an empty part also saves a search through the keys of all other applications.
+      const hasChosen = evictionOrder(keys.sizeRules, left).some(
+        (part) => left[part] > 0 && !steps[part].next().done,
+      );
+      if (!hasChosen) return;
+    }
   }
 
   apply(): void {
@@ -275,8 +266,8 @@ export function evictForDeletion(
   const entries = new KeyChoice(store, store.keys.caches, isSpared);
   const windows = new KeyChoice(store, store.keys.windowCounters, isSpared);
   const isEnough = (): boolean => entries.bytes + windows.bytes >= wantedBytes;
-  entries.add(null, isEnough);
-  windows.add(null, isEnough);
+  chooseUntil(entries.steps(null), isEnough);
+  chooseUntil(windows.steps(null), isEnough);
   entries.evict(revision);
   windows.evict(revision);
 }
