@@ -113,6 +113,10 @@ export class KeyCopy implements Disposable {
     else this.#later.set(key, offset);
   }
 
+  get isEmpty(): boolean {
+    return this.pages().next().done === true;
+  }
+
   /** Yields the keys in ascending order, in non-empty pages. Deleted keys are skipped. */
   *pages(): Generator<readonly KeyVersion[]> {
     let page: KeyVersion[] = [];

@@ -42,7 +42,7 @@ export type KeyCalls = {
   count(range: Range, options?: ReadOptions): Promise<number>;
   txn(transaction: Transaction<AnyTxnStep>, options?: CallOptions): Promise<AnyTxnResult>;
   readClock(key: string, options?: CallOptions): Promise<number>;
-  /** Reads the store's time. Requires the "time-of-day" feature. */
+  /** Reads the store's time. */
   readTime(
     options?: CallOptions,
     fields?: { readonly withShifts?: true },
@@ -52,10 +52,7 @@ export type KeyCalls = {
     query: Query<Topic>,
     options: CallOptions,
   ): Promise<QueryReply<Topic>>;
-  /**
-   * Runs one step of a bulk change to a queue. Both this method and `removalRequests` require the
-   * "job-selectors" feature.
-   */
+  /** Runs one step of a bulk change to a queue. */
   sweepQueue(step: SweepStep, options: CallOptions): Promise<SweptReply>;
   removalRequests(options: CallOptions): RemovalRequests;
   sweepQueueIf(conditions: readonly TxnCondition[], step: SweepStep): Promise<SweptReply | null>;

@@ -810,11 +810,6 @@ function authorToSexp(author: Author | undefined): readonly Sexp[] {
   return [tagged("author", author.name, ...how.map(symbol))];
 }
 
-/**
- * Access changes are formatted for display only, for example `(create-key "billing" (readwrite
- * "billing/" "billing0"))`. The parser does not accept them, because creating a key requires a
- * secret.
- */
 /** Formats a change to users or roles, omitting any password hash. */
 function userChangeToSexp(change: UserChange): Sexp {
   const names = [
@@ -827,6 +822,11 @@ function userChangeToSexp(change: UserChange): Sexp {
   return tagged(change.kind, ...names, ...access, ...bounds);
 }
 
+/**
+ * Access changes are formatted for display only, for example `(create-key "billing" (readwrite
+ * "billing/" "billing0"))`. The parser does not accept them, because creating a key requires a
+ * secret.
+ */
 function accessToSexp(change: AccessChange): Sexp {
   if (change.kind === "users") return userChangeToSexp(change.change);
   const name = "name" in change ? [change.name] : "id" in change ? [change.id] : [];
