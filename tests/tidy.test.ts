@@ -1,10 +1,10 @@
 /**
- * Enforces rules that the type checker cannot: the order of layers, which code may do I/O, and
- * where each package may be imported.
+ * Enforces rules that the type checker cannot: the order of layers, the interface of each part,
+ * which code may do I/O, and where each package may be imported.
  */
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { join, posix } from "node:path";
 import manifest from "../package.json";
 import * as levels from "../src/machine/feature-level.ts";
 import { findFiles } from "./support/harness/find-files.ts";
@@ -40,6 +40,77 @@ const layers = [
   "cli",
   "main.ts",
 ];
+
+/** Marks a part that is a collection of definitions or tools, so that any module may be imported. */
+const shared = "*";
+
+/**
+ * For each part, the modules that other parts may import. Before you add one, check whether a listed
+ * module should provide what you need.
+ */
+const interfaces: Record<string, string> = {
+  base: shared,
+  raft: `configuration-change leadership-transfer log membership membership-change message quorum
+    raft replication roles snapshot state types`,
+  machine: shared,
+  protocol: `activity admin-messages backup-messages batch channel/handshake channel/x25519
+    client-urls datagram encryption entry lost-commits messagepack named-keys peer-messages
+    requests round-trip routes schema secure-channels status status-messages stream/packets
+    stream/status stream/streams`,
+  operations: shared,
+  storage: `confirmed-reads copy-detection disaster-recovery disk disk-queue errors file-names
+    history-segments install-repaired journal journal-index location-recorder only-member
+    open-journal partial-log record record-reader rejection-mark replay salvage scan segment-files
+    snapshot`,
+  replica: `activity-recorder admission/limits applier counters describe errors fact-keeper
+    failover/drain inputs-and-effects machine-definition peer-addresses raft-status
+    repair/repairing-replica replaying-replica replica settings snapshots/backlog
+    snapshots/cost-policy snapshots/snapshot-file transport`,
+  store: `keys/key-table keys/version-layout leases/leases machine recovery-jump snapshot-sections
+    store time/clock time/time-blocks`,
+  upgrade: `convert convert-store detect-format errors format1-commands format1-files
+    format1-journal format1-snapshot format1-store`,
+  client: `address-book call client-core denial failure locks/lease-renewals locks/lease-renewer
+    locks/lock-client locks/lock-holder locks/lock-queue locks/queue-follower locks/withdrawal
+    nodes own-key pages request restore-mark status/cluster-activity status/cluster-clocks
+    status/cluster-space status/cluster-status status/format-nodes status/node-status
+    status/store-parts stores/known-store stores/store-conflict stores/store-facts
+    stores/store-verdict timing watches/watch watches/watch-cursor watches/watches window/backlog
+    window/call-window window/guards`,
+  diagnostics: `cluster-level diagnosis health-checks held-back-clients limit-warnings metrics
+    quorum-problems slow-followers slow-leader`,
+  simulator: "cluster network server",
+  platform: shared,
+  connection: `client cluster-observer cluster-search cluster-start cluster-survey connection
+    link-activity lock-runner members named-keys node-client pages patience prefix-sizes
+    previous-values queue-removal request-result visible-keys watch-stream`,
+  backup: `backup backup-file batch-writer batches catalog destination difference
+    encryption/errors encryption/key-check encryption/key-file encryption/recipients export-format
+    import-parser job-keys json-records key-copy live-keys load location reserved-keys
+    restore-point restore/access restore/fit restore/restore s3/check-settings saved-expiry source
+    spool stores target unchanged-copies writing/events writing/ownership writing/store-backup`,
+  library: `abort boat calls channels/subscription embedded-node entry errors host/host
+    host/retries key-calls lease monitoring/queue-metrics queue-requests queue/job-import
+    queue/job-text queue/queue-admin queue/queue-texts status target tracing transaction warnings`,
+  adapters: "",
+  node: `backup-folder budgets config convert-files data-folder executable-claim first-start
+    folder-lost join link-filter logger lost-log-guard process-host release rescue-advice
+    rescue-folders start-node surroundings`,
+  embedded: "sharing/folder-client",
+  gateway: `access certificates control-action etcd/server gateway-process key-header read-batch
+    server`,
+  page: "",
+  devcluster: "cluster-file cluster-plan control local-cluster node-process supervisor",
+  cli: "",
+};
+
+/** The entry points that belong to a part, and may therefore import all of its modules. */
+const entryPoints: Record<string, string> = {
+  "index.ts": "library",
+  "embedded.ts": "embedded",
+  "main.ts": "cli",
+};
+
 /** The folders that may use real time, randomness, files, sockets and promises. */
 const impure = layers.slice(layers.indexOf("platform"));
 /** The only paths that may import the simulator. Production code must not import it. */
@@ -230,10 +301,62 @@ test("every file belongs to a layer", () => {
   expect(files.filter((file) => !layers.includes(layerOf(file)))).toEqual([]);
 });
 
+/** For each file, the source files that it imports. */
+const importedFiles = new Map(
+  files.map((file) => [
+    file,
+    importsOf(textOf(file))
+      .filter(({ path }) => path.startsWith("."))
+      .map(({ path }) => posix.join(posix.dirname(file), path)),
+  ]),
+);
+const importedBy = (file: string): string[] => importedFiles.get(file)!;
+
+/** Returns the modules in a folder that the files import, sorted and without their extensions. */
+const modulesImported = (folder: string, importers: readonly string[]): string[] =>
+  [...new Set(importers.flatMap(importedBy))]
+    .filter((file) => file.startsWith(`${folder}/`))
+    .map((file) => file.slice(folder.length + 1).replace(/\.tsx?$/, ""))
+    .sort();
+
+test("other parts import exactly the modules of a part's interface", () => {
+  expect(Object.keys(interfaces)).toEqual(layers.filter((layer) => !layer.endsWith(".ts")));
+  for (const [part, listed] of Object.entries(interfaces)) {
+    if (listed === shared) continue;
+    const others = files.filter((file) => (entryPoints[file] ?? layerOf(file)) !== part);
+    const modules = listed.match(/\S+/g) ?? [];
+    expect(modulesImported(part, others), `the interface of ${part}/`).toEqual(modules.sort());
+  }
+});
+
+test("the command line and the web UI manage queues through `QueueAdmin`", () => {
+  expect(modulesImported("library/queue", filesIn("cli", "page"))).toEqual([
+    "job-text",
+    "queue-admin",
+    "queue-texts",
+  ]);
+});
+
+test("few files outside the queue's folders know the layout of its keys", () => {
+  const importers = files
+    .filter((file) => !/^(operations\/queues|store\/queues|library\/queue)\//.test(file))
+    .filter((file) => importedBy(file).includes("operations/queues/queue-keys.ts"));
+  expect(importers.length, importers.join(", ")).toBeLessThanOrEqual(16);
+  expect(importers.filter((file) => layerOf(file) === "backup")).toEqual(["backup/job-keys.ts"]);
+});
+
+/** Matches the prefix of a lock, an election or a semaphore, but not the routes of etcd's lock API. */
+const lockPrefix = /["`](lock|elect|semaphore)\/(?!(un)?lock")|lock\|elect/;
+
+test("only operations/lock-keys.ts spells out the keys of locks", () => {
+  for (const code of ['"elect/"', "`lock/a`", "/^(lock|elect|semaphore)/"])
+    expect(code).toMatch(lockPrefix);
+  const others = files.filter((file) => file !== "operations/lock-keys.ts");
+  expect(findMatches(lockPrefix, others, codeOf)).toEqual([]);
+});
+
 test("there are no circular imports", () => {
-  const importedBy = (file: string) =>
-    importsOf(textOf(file)).map(({ path }) => join(dirname(file), path));
-  expect(findCircle(new Map(files.map((file) => [file, importedBy(file)])))).toBeNull();
+  expect(findCircle(importedFiles)).toBeNull();
 });
 
 test("node code does not use signals, exit codes or child processes", () => {

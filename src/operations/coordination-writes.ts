@@ -6,7 +6,7 @@
 import type { Operation } from "./command.ts";
 import { stepsOf, writesOnly } from "./declarations.ts";
 import { isLockKey } from "./lock-keys.ts";
-import { isRunningKey } from "./queues/queue-keys.ts";
+import { isRunningKey } from "./queues/queue-rules.ts";
 
 /**
  * Returns true if the operation involves locks, leases or running jobs. A lock cannot always be

@@ -53,8 +53,7 @@ import { encodeInteger, expiresOnIncrement, incrementValue } from "../operations
 import { limitsAt } from "../operations/levels.ts";
 import { type Lineage, noLineage } from "../operations/lineage.ts";
 import { isPlainPut } from "../operations/plain-put.ts";
-import { affectsSlots } from "../operations/queues/queue-keys.ts";
-import { queueRulesAt } from "../operations/queues/queue-rules.ts";
+import { affectsSlots, queueRulesAt } from "../operations/queues/queue-rules.ts";
 import { sizeRulesAt } from "../operations/sizes/size-rules.ts";
 import type { UserAnswer } from "../operations/user-commands.ts";
 import type { ClientUrls } from "../protocol/client-urls.ts";

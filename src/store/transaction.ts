@@ -35,13 +35,8 @@ import {
 import { encodeInteger, expiresOnIncrement, incrementValue } from "../operations/increment.ts";
 import { withExpiry } from "../operations/key-timestamps.ts";
 import { joinLeaseId, withLeaseTag } from "../operations/lease-tags.ts";
-import {
-  affectsSlots,
-  parsePlacePrefix,
-  parseQueueKey,
-  queueOfTake,
-} from "../operations/queues/queue-keys.ts";
-import { type QueueRules, queueRulesAt } from "../operations/queues/queue-rules.ts";
+import { parsePlacePrefix, parseQueueKey, queueOfTake } from "../operations/queues/queue-keys.ts";
+import { affectsSlots, type QueueRules, queueRulesAt } from "../operations/queues/queue-rules.ts";
 import type { TimedReply } from "../operations/queues/timed-steps.ts";
 import { type AdmitStep, type AdmittedReply, admit } from "../operations/rate-window.ts";
 import { type KeyTable, nextVersion } from "./keys/key-table.ts";

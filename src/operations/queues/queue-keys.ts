@@ -198,19 +198,7 @@ export function queueKindOf(key: string, at: number): QueueKeyKind | null {
   return null;
 }
 
-const runningPattern = /^queue\/.*\/:running(?:_grouped)?\//s;
-
-export const isRunningKey = (key: string): boolean => runningPattern.test(key);
-
 // Groups
-
-const placesPattern = /^queue\/.+?\/:(?:running|waiting_grouped|waiting$)/s;
-
-/**
- * Returns true if a change to `key` can occupy or free a concurrency slot of a queue or group.
- * `key` may also be a prefix, which stands for all keys under it.
- */
-export const affectsSlots = (key: string): boolean => placesPattern.test(key);
 
 /**
  * Returns true if the key stores the round-robin order in which a queue's groups start their jobs.

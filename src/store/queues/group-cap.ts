@@ -6,12 +6,9 @@
 import { addedJobBytes } from "../../operations/queues/indexed-keys.ts";
 import { RecordFields } from "../../operations/queues/job-record.ts";
 import { queueNameOf, queuePrefixOf } from "../../operations/queues/names-in-keys.ts";
-import {
-  isGroupOfSchedule,
-  isRunningKey,
-  queueKeysOf,
-} from "../../operations/queues/queue-keys.ts";
+import { isGroupOfSchedule, queueKeysOf } from "../../operations/queues/queue-keys.ts";
 import { decodeLimits, type QueueLimits } from "../../operations/queues/queue-limits.ts";
+import { isRunningKey } from "../../operations/queues/queue-rules.ts";
 import type { TimedStep } from "../../operations/queues/timed-steps.ts";
 import type { QueueView } from "./queue-view.ts";
 

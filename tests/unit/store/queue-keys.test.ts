@@ -7,7 +7,6 @@ import { formatGroup } from "../../../src/operations/queues/names-in-keys.ts";
 import {
   groupOfSchedule,
   isGroupOfSchedule,
-  isRunningKey,
   parseQueueKey,
   parseRunning,
   parseWaiting,
@@ -17,7 +16,11 @@ import {
   splitAtTimes,
   waitingKey,
 } from "../../../src/operations/queues/queue-keys.ts";
-import { isControlKey, jobStateOfKey } from "../../../src/operations/queues/queue-rules.ts";
+import {
+  isControlKey,
+  isRunningKey,
+  jobStateOfKey,
+} from "../../../src/operations/queues/queue-rules.ts";
 import { formatDue, formatRank } from "../../../src/operations/queues/timed-steps.ts";
 
 const keys = queueKeysOf("billing/mail");
