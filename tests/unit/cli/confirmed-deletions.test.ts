@@ -211,6 +211,22 @@ describe.each([10, 11])("at feature level %d", (level) => {
   );
 });
 
+test("the web UI's retry leaves out a coalescing job that becomes old enough later", async () => {
+  const queue = t.boat.queue("q");
+  const stop = new AbortController();
+  await queue.work(() => Promise.reject(new Error("no")), { signal: stop.signal, onError() {} });
+  for (const coalesce of ["old", "young"]) {
+    await queue.add(coalesce, { coalesce, attempts: 1 });
+    await t.cluster.advance(4000);
+  }
+  stop.abort();
+  await new QueueAdmin(t.boat, "q").changeConfirmed(
+    { call: "retry", selector: { olderThanMs: 5000 } },
+    { ask: () => t.cluster.advance(3000), onProgress() {} },
+  );
+  expect(await queue.failed()).toMatchObject([{ data: "young" }]);
+});
+
 test("a confirmed `cancel` and `discard` work in a full store", async () => {
   await restartWithQuota(t);
   const queue = t.boat.queue("q");
