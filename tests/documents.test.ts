@@ -175,3 +175,7 @@ test("the error pages list every error code once with a remedy, and list no unkn
   );
   expect(listed.toSorted()).toEqual([...libraryErrorCodes, ...commandErrorCodes].toSorted());
 });
+
+test("the map has at most 2,500 words", () => {
+  expect(read("docs/internals/architecture.md").split(/\s+/).length).toBeLessThanOrEqual(2500);
+});

@@ -7,17 +7,20 @@ import { join } from "node:path";
 import { must } from "../../src/base/assert.ts";
 import { root } from "../shared/programs.ts";
 import { limitTables } from "./limit-tables.ts";
+import { partTable } from "./part-table.ts";
 import { speedTable } from "./speed-table.ts";
 import { warningTable } from "./warning-table.ts";
 
 const tables: Readonly<Record<string, string>> = {
   ...limitTables,
+  parts: partTable,
   speed: speedTable(readFileSync(join(root, "docs/reference/performance.md"), "utf8")),
   warnings: warningTable,
 };
 
 export const pagesWithTables: readonly string[] = [
   "README.md",
+  "docs/internals/architecture.md",
   "docs/internals/resources.md",
   "docs/reference/errors.md",
   "docs/reference/jobs.md",

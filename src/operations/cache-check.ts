@@ -1,7 +1,7 @@
 /**
  * The read with which a client finds out whether what it knows about a cache entry is current. It
  * can also open a *read window*, in which the client serves that cache's hits from its own memory
- * (docs/internals/architecture.md, "Hits from memory").
+ * (docs/internals/store.md, "Hits from memory").
  */
 import { type FeatureLevel, featureLevel, type LogIndex, type Revision } from "../base/ids.ts";
 

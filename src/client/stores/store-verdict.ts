@@ -1,6 +1,6 @@
 /**
  * Decides which store is the real one if the nodes hold several. Clients, gateways, `status`
- * and `doctor` all use these verdicts. The table in docs/internals/architecture.md lists what each
+ * and `doctor` all use these verdicts. The table in docs/internals/client.md lists what each
  * of them does with a verdict.
  */
 import { formatAddress } from "../../base/address.ts";

@@ -1,6 +1,6 @@
 /**
  * The cache entries that a client keeps in its memory, and the windows in which it may serve them
- * (docs/internals/architecture.md, "Hits from memory"). This class sends nothing.
+ * (docs/internals/store.md, "Hits from memory"). This class sends nothing.
  *
  * A kept entry was current at its own log index or at its cache's, whichever is higher. A check
  * lists what was replaced after the cache's index, so it brings all kept entries up to its own.

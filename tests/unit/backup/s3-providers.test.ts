@@ -27,6 +27,7 @@ async function start({ key = undefined, ...limits } = {}) {
   return {
     ...s3,
     world,
+    target,
     once: (options = {}) => world.create(options, target).backup.once(),
     follow: (options = {}) => world.follow(options, target),
     load: () => world.load(undefined, target),
@@ -75,6 +76,14 @@ test("a locked object with other contents is not taken for the file", async () =
   };
   site.faults.put = [spoil];
   await expect(site.once()).rejects.toMatchObject({ isLocked: true });
+});
+
+test("a neighboring file is not taken for one whose write was refused", async () => {
+  using site = await start();
+  await site.once();
+  site.faults.put = [() => s3Error(403, "AccessDenied")];
+  const earlier = site.names("full")[0].replace(/^\d+/, (digits) => "0".repeat(digits.length));
+  await expect(site.target.write(earlier, [])).rejects.toMatchObject({ isRefused: true });
 });
 
 test("an upload counts as complete if only the response to its completion was lost", async () => {

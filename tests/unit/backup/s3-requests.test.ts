@@ -368,3 +368,14 @@ test("every object of a large page is listed once", async () => {
   const storage = bucket([answer(`${items.join("")}</ListBucketResult>`)]);
   expect(await time.finish(storage.list({}))).toEqual(files);
 });
+
+test.each([
+  ["GLACIER", true],
+  ["DEEP_ARCHIVE", true],
+  ["GLACIER_IR", undefined],
+  ["ARCHIVE", undefined],
+])("whether a file in the storage class %s is archived: %p", async (name, isArchived) => {
+  const item = `<Contents><Key>a</Key><Size>1</Size><StorageClass>${name}</StorageClass></Contents>`;
+  const [file] = await time.finish(bucket([answer(`${item}</ListBucketResult>`)]).list({}));
+  expect(file.isArchived).toBe(isArchived);
+});

@@ -1,4 +1,4 @@
-/** Tests the verdicts in "Which store is the real one" (architecture.md), and how they are reported. */
+/** Tests the verdicts in "Which store is the real one" (client.md), and how they are reported. */
 import { describe, expect, test } from "bun:test";
 import { throwWithoutQuorum } from "../../../src/cli/commands/cluster/status-errors.ts";
 import { noColors } from "../../../src/cli/output/output.ts";
