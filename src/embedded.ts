@@ -27,7 +27,6 @@ import { type ClientWays, SharedNode } from "./embedded/sharing/shared-node.ts";
 import { ClientNetwork } from "./embedded/thread-network.ts";
 import { Boat, BoatError } from "./index.ts";
 import type { EmbeddedNode } from "./library/embedded-node.ts";
-import { hasCode } from "./library/errors.ts";
 import { isExportedPipe } from "./platform/input-file.ts";
 import { systemClock } from "./platform/system.ts";
 
@@ -112,7 +111,7 @@ async function startOrRestart(
   try {
     return await startNode(task, options, clients);
   } catch (error) {
-    const isDamaged = hasCode(error, "log-damaged");
+    const isDamaged = error instanceof BoatError && error.code === "log-damaged";
     if (!isDamaged || backupSettings?.restoresIfEmpty !== true) throw error;
     const { hasBackup } = await loadBackupCode();
     if (!(await hasBackup(backupSettings))) throw error;

@@ -122,12 +122,12 @@ const runtimeCheck = `if (Promise.withResolvers === undefined) throw new Error("
 /**
  * A plugin that makes the other entry points import the library's classes by package name, so that
  * `instanceof` works across entry points. Bun's code splitting is not an option, because its shared
- * chunks rename the classes.
+ * chunks rename the classes. Warnings are not public, so each entry point bundles them.
  */
 const sharesIndex: BunPlugin = {
   name: "shares-index",
   setup(build) {
-    build.onResolve({ filter: /\/(index|library\/[\w-]+)\.ts$/ }, () => ({
+    build.onResolve({ filter: /\/(index|library\/(?!warnings)[\w-]+)\.ts$/ }, () => ({
       path: "rusty-boat",
       external: true,
     }));
@@ -188,6 +188,14 @@ async function bundleLazyModule(path: string): Promise<string> {
   return toAscii(withBuiltins(code));
 }
 
+/** Throws if `sharesIndex` has redirected a name that the package does not export. */
+function checkSharedNames(path: string, commonJs: string): void {
+  const index = load(join(folder, "index.cjs"));
+  for (const [, variable] of commonJs.matchAll(/(\w+) = require\("rusty-boat"\)/g))
+    for (const [, name = ""] of commonJs.matchAll(new RegExp(`\\b${variable}\\.(\\w+)`, "g")))
+      if (!(name in index)) throw new Error(`src/${path}.ts uses \`${name}\`, which is not public`);
+}
+
 /**
  * Rewrites `require("node:…")` calls to use `process.getBuiltinModule`. An application that
  * esbuild bundles as an ES module cannot `require` built-in modules.
@@ -226,6 +234,7 @@ async function writeEntryPoint(path: string): Promise<void> {
   };
   const banner = `"use strict";${runtimeCheck}${path === "embedded" ? folderOfModule : ""}`;
   const commonJs = toAscii(withBuiltins(await bundle(path, { ...options, format: "cjs", banner })));
+  if (path !== "index") checkSharedNames(path, commonJs);
   write(`${path}.cjs`, commonJs);
   if (isAdapter) {
     // Adapters are small and most of them also run in browsers, so they get real ES module builds.

@@ -13,7 +13,7 @@ import { idLimits } from "../base/ids.ts";
 import type { Boat } from "../library/boat.ts";
 import type { CallOptions } from "../library/calls.ts";
 import type { Entry } from "../library/entry.ts";
-import { BoatError, hasCode } from "../library/errors.ts";
+import { BoatError } from "../library/errors.ts";
 import type {
   Transaction,
   TxnCondition,
@@ -190,7 +190,7 @@ export class Counters {
     try {
       return await this.#send(transactionWith((value) => increment(lasting, value, ttlMs)));
     } catch (error) {
-      if (!(error instanceof BoatError) || !hasCode(error, "store-full")) throw error;
+      if (!(error instanceof BoatError) || error.code !== "store-full") throw error;
       const text = `${this.#adapter}: new blocks do not fit, so a flood can evict them like windows: ${error.message}`;
       if (!this.#hasWarned) warn(error.code as ForwardedErrorCode, text);
       this.#hasWarned = true;

@@ -6,7 +6,7 @@
 
 import { RateLimiterRedis, RateLimiterRes } from "rate-limiter-flexible";
 import type { Boat } from "../library/boat.ts";
-import { BoatError, hasCode } from "../library/errors.ts";
+import { BoatError } from "../library/errors.ts";
 import { type Count, Counters } from "./counters.ts";
 import { checkRedisOptions, invalidArgument, type Refusals } from "./options.ts";
 import { OutageGuard } from "./outage-guard.ts";
@@ -114,7 +114,7 @@ export class RateLimiterBoat extends RateLimiterRedis {
     try {
       return await this.#counters.add(name, points, ttlMs);
     } catch (error) {
-      if (!(error instanceof BoatError) || !hasCode(error, "store-full")) throw error;
+      if (!(error instanceof BoatError) || error.code !== "store-full") throw error;
       // A full quota has no space for another digit of a block's count. An error would let the
       // insurance limiter admit the blocked client.
       const count = await this.#counters.get(name);

@@ -9,7 +9,7 @@
 
 import type { Boat } from "../../library/boat.ts";
 import type { Entry } from "../../library/entry.ts";
-import { hasCode } from "../../library/errors.ts";
+import { BoatError } from "../../library/errors.ts";
 import { storeLimits } from "../../operations/limits.ts";
 import { hasExpired, isSliding, type Session, ttlMsOf } from "./expiry.ts";
 
@@ -89,7 +89,7 @@ export class FastifySaves {
       for (const save of saves) save.resolve(accepted.has(save));
     } catch (error) {
       // A full store can still accept a smaller session, such as the one that a logout saves.
-      if (saves.length > 1 && hasCode(error, "store-full"))
+      if (saves.length > 1 && error instanceof BoatError && error.code === "store-full")
         for (const save of saves) await this.#settle(id, [save]);
       else for (const save of saves) save.reject(error);
     }
