@@ -94,9 +94,7 @@ export type FolderSpace = {
  *
  * Linux counts blocks in units of `frsize`, which on FUSE can be smaller than `bsize`.
  */
-export const freeBytesOf = (
-  space: Pick<StatsFs, "bavail" | "frsize" | "blocks">,
-): number =>
+export const freeBytesOf = (space: Pick<StatsFs, "bavail" | "frsize" | "blocks">): number =>
   space.blocks === 0 ? Number.POSITIVE_INFINITY : space.bavail * space.frsize;
 
 /**

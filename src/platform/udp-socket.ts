@@ -6,18 +6,13 @@
 import type { Address } from "../base/address.ts";
 import { freeBytes } from "../base/bytes.ts";
 import { errorCode } from "../base/error.ts";
-import {
-  type Network,
-  type OnDatagram,
-  type OutgoingDatagram,
-  splitSegments,
-} from "../base/network.ts";
+import type { Network, OnDatagram, OutgoingDatagram } from "../base/network.ts";
 import { libc, winsock } from "./libc.ts";
 import { listenError } from "./listen-error.ts";
 import { hostToBind } from "./local-hosts.ts";
 import { PortProbes } from "./sockets/port-probe.ts";
 import { type ReceiveBuffer, setLargestBuffer } from "./sockets/socket-buffers.ts";
-import { UdpOffload } from "./sockets/udp-offload.ts";
+import { type DatagramSender, UdpOffload } from "./sockets/udp-offload.ts";
 
 export type UdpSocket = Network & {
   readonly receiveBuffer: ReceiveBuffer;
@@ -76,12 +71,16 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
   });
   const receiveBuffer = enlargeBuffers(udp);
   const isIpv6 = udp.address.family === "IPv6";
-  const offload = UdpOffload.open(descriptorOf(udp), { isIpv6 });
+  const offload = UdpOffload.open(libc(), descriptorOf(udp), { isIpv6 });
   // Only Linux lets an IPv6 socket send to a plain IPv4 address. Other systems need the IPv4-mapped
   // IPv6 form.
   const mapsIpv4 = isIpv6 && process.platform !== "linux";
   if (events.acceptsJoined === true) offload?.joinReceived();
   const probes = new PortProbes((address) => events.onConnectionRefused?.(address));
+  const sender: DatagramSender = {
+    sendAll: (datagrams) => sendAll(udp, datagrams),
+    trySend: (datagrams) => sendMany(udp, datagrams, 1),
+  };
   let refused = 0;
   return {
     acceptsSegments: offload?.canSegment === true,
@@ -103,7 +102,7 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
       const datagrams = mapsIpv4 ? given.map(mapIpv4) : given;
       const isLimited = datagrams.some(isForUnauthenticated) && isSendBufferFilling(udp);
       const allowed = isLimited ? datagrams.filter((one) => !isForUnauthenticated(one)) : datagrams;
-      refused += offload === null ? sendAll(udp, allowed) : sendWithOffload(udp, offload, allowed);
+      refused += offload === null ? sendAll(udp, allowed) : offload.send(sender, allowed);
     },
   };
 }
@@ -144,46 +143,6 @@ const mappedPrefix = "::ffff:";
 function mapIpv4(datagram: OutgoingDatagram): OutgoingDatagram {
   const { host, port } = datagram.to;
   return host.includes(":") ? datagram : { ...datagram, to: { host: mappedPrefix + host, port } };
-}
-
-/**
- * Returns the size of the segments into which the kernel must split the buffer, or 0 if the buffer
- * is a single datagram.
- */
-const segmentBytesOf = ({ bytes, segmentBytes = 0 }: OutgoingDatagram): number =>
-  bytes.length > segmentBytes ? segmentBytes : 0;
-
-/**
- * Like `sendAll`, but with support for segmentation and MTU probes. Both features need options that
- * apply to the whole socket. The options are therefore set once for each run of consecutive
- * datagrams that need the same settings.
- */
-function sendWithOffload(
-  udp: BunUdpSocket,
-  offload: UdpOffload,
-  datagrams: readonly OutgoingDatagram[],
-): number {
-  let rejected = 0;
-  for (let from = 0, to = 1; from < datagrams.length; from = to++) {
-    const first = datagrams[from]!;
-    const segmentBytes = segmentBytesOf(first);
-    const isAlike = (other: OutgoingDatagram): boolean =>
-      segmentBytesOf(other) === segmentBytes && other.isMtuProbe === first.isMtuProbe;
-    while (to < datagrams.length && isAlike(datagrams[to]!)) to += 1;
-    const run = to - from === datagrams.length ? datagrams : datagrams.slice(from, to);
-    // Do not count a rejected MTU probe as a failure. The rejection only means that the probe was
-    // too large.
-    if (first.isMtuProbe) offload.withoutFragments(() => sendAll(udp, run));
-    else if (segmentBytes === 0) rejected += sendAll(udp, run);
-    else {
-      const sentCount = offload.withSegments(segmentBytes, () => sendMany(udp, run, 1));
-      // Either the device or route does not support segmentation, or the kernel reported an error
-      // from an earlier send. Send the rest as individual datagrams.
-      if (sentCount < run.length)
-        rejected += sendAll(udp, run.slice(sentCount).flatMap(splitSegments));
-    }
-  }
-  return rejected;
 }
 
 /**
