@@ -37,7 +37,7 @@
  *    (space/eviction.ts). The rate limits' share counts TTLs, and applies to named keys too.
  *    "cache-check", and `unwrittenSince` in a put's condition (caches/write-log.ts).
  * 11. `untilRevision` in "lease-revoke", "revoke-key-by-id", `untilMs` in "sweep", and comparing a
- *    job's delay.
+ *    job's delay. Caches and the data of jobs share the space (space/eviction-order.ts).
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */

@@ -5,7 +5,10 @@
  * partly applied command.
  */
 
-/** Default number of keys per slice. A slice of this size takes about 5 ms. */
+/**
+ * Default number of keys per slice. A slice of this size takes about 5 ms. All nodes must use the same
+ * number, because it decides whether a put precedes the drops that make space for it in its revision.
+ */
 export const sliceKeysDefault = 2000;
 
 export class Slices {

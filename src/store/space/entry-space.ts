@@ -1,12 +1,13 @@
 /**
  * Decides whether a cache entry can be stored. It can if it would fit after all other entries were
- * evicted and the data of all completed jobs was dropped, which eviction.ts does as far as
+ * evicted and the data of jobs had given way (eviction-order.ts), which eviction.ts does as far as
  * necessary. Entries never use the reserve.
  */
 import type { Revision } from "../../base/ids.ts";
 import { quotaBytesOf } from "../../machine/quota.ts";
 import { entryBytesBy } from "../../operations/sizes/size-rules.ts";
 import { deleteKey, type Keyspace } from "../keys/keyspace.ts";
+import { spaceForEntries } from "./eviction-order.ts";
 import { refusalByKey, refusalByStore, type StoreFull } from "./quota.ts";
 import { bytesOfKey, cacheShareBytesOf, type Growth, type SizedKeys, usedBytes } from "./usage.ts";
 
@@ -29,13 +30,17 @@ export class EntrySpace {
     const { keys, queues, quota, keyQuota } = store;
     this.#store = store;
     if (quota !== null) {
-      const keptBytes = usedBytes(store) + growth.ofStore - queues.droppable.bytes;
-      this.#storeBytes = Math.min(cacheShareBytesOf(quota), quotaBytesOf(quota) - keptBytes);
+      const droppableBytes = queues.droppable.bytes;
+      const keptBytes = usedBytes(store) + growth.ofStore - droppableBytes;
+      const sharedBytes = quotaBytesOf(quota) - keptBytes;
+      const bytes = spaceForEntries(keys.sizeRules, { sharedBytes, droppableBytes });
+      this.#storeBytes = Math.min(cacheShareBytesOf(quota), bytes);
     }
     if (keyQuota !== null) {
       const droppableBytes = keys.sizes.droppableBytesIn(keyQuota.intervals);
       const keptBytes = bytesOfKey(store, keyQuota) + growth.ofKey - droppableBytes;
-      this.#keyBytes = keyQuota.bytes - keptBytes;
+      const sharedBytes = keyQuota.bytes - keptBytes;
+      this.#keyBytes = spaceForEntries(keys.sizeRules, { sharedBytes, droppableBytes });
     }
   }
 

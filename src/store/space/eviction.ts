@@ -184,6 +184,7 @@ function trimNow(store: Keyspace, before: QuotaUsage | null, commandRevision: Re
 class Trim {
   readonly #store: Keyspace;
   readonly #revision: Revision;
+  readonly #growthBytes: number;
   readonly #bytesMax: number;
   readonly #entries: KeyChoice;
   readonly #windows: KeyChoice;
@@ -195,6 +196,7 @@ class Trim {
     const isSpared = (key: string): boolean => keys.revisionOf(key) === revision;
     this.#store = store;
     this.#revision = revision;
+    this.#growthBytes = growthBytes;
     this.#bytesMax = growthBytes + keys.limits.listBytesMax;
     this.#entries = new KeyChoice(store, keys.caches, isSpared);
     this.#windows = new KeyChoice(store, keys.windowCounters, isSpared);
@@ -231,14 +233,16 @@ class Trim {
       const entryBytes = owner === null ? entries.bytes : entries.itemBytes;
       const windowBytes = Math.min(windows.bytes, yieldingBytes);
       const jobBytes = owner === null ? jobs.storeBytes : jobs.dataBytes;
-      if (entryBytes + windowBytes + jobBytes >= wantedBytes) return;
+      const freedBytes = entryBytes + windowBytes + jobBytes;
+      if (freedBytes >= wantedBytes) return;
       const left = {
         entries: usage.entryBytes - entryBytes,
         windows: yieldingBytes - windowBytes,
         jobs: droppableBytes - jobs.dataBytes,
       };
+      const canPostponeJobs = jobs.isAtLimit && freedBytes >= this.#growthBytes;
       // Skipping an empty part also saves a search through the keys of all other applications.
-      const hasChosen = evictionOrder(keys.sizeRules, left).some(
+      const hasChosen = evictionOrder(keys.sizeRules, left, { canPostponeJobs }).some(
         (part) => left[part] > 0 && !steps[part].next().done,
       );
       if (!hasChosen) return;

@@ -63,6 +63,11 @@ export class JobChoice {
     return this.dataBytes + indexBytes;
   }
 
+  /** Whether the limit on rewritten records has been reached. */
+  get isAtLimit(): boolean {
+    return this.#rewritableBytes <= 0;
+  }
+
   /**
    * Chooses one more job at each step, the oldest first, until the limit on rewritten records is
    * reached. With `owner`, only the jobs of that named key are chosen.
@@ -70,7 +75,7 @@ export class JobChoice {
   *steps(owner: KeyQuota | null): Steps {
     const { keys, queues } = this.#store;
     for (const key of queues.droppable.byAge.oldest(owner?.intervals)) {
-      if (this.#rewritableBytes <= 0) return;
+      if (this.isAtLimit) return;
       if (this.#isSpared(key) || this.jobs.has(key)) continue;
       const value = keys.valueViewOf(key)!;
       const bytes = droppableBytesOf(key, value, queues.dropRules);

@@ -93,6 +93,24 @@ test.withKeys(
   },
 );
 
+test.withKeys("completed jobs leave a cache its share of a full quota", async (t) => {
+  t.wrongResult("the data of completed jobs took all of a cache's space");
+  const secret = await t.boat.createKey(t.unique("shop"), { write: "shop/", quotaBytes: 200_000 });
+  const boat = (await t.connect({ secret })).namespace("shop/");
+  const [cache, queue] = [boat.cache("pages"), boat.queue("mails")];
+  const worker = await queue.work(() => true);
+  for (let at = 0; at < 20; at++) {
+    await queue.add("x".repeat(12_000), { id: `${at}` });
+    await queue.result(`${at}`);
+  }
+  await worker.stop();
+  const keys = times(20, (at) => `${at}`);
+  await Promise.all(keys.map((key) => cache.put(key, "x".repeat(3000))));
+  const entries = await Promise.all(keys.map((key) => cache.get(key)));
+  expect(entries).not.toContain(null);
+  expect((await queue.get("19"))?.data).toHaveLength(12_000);
+});
+
 test.simulated("`getOrLoad` warns and loads during an outage", async (t) => {
   t.warnings.expect("cache-failing");
   for (const id of [1, 2, 3]) t.cluster.kill(id);

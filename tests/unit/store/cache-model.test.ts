@@ -54,17 +54,24 @@ class Run {
   /** This replica writes snapshots while commands are applied. */
   readonly #busy = storeDefinition({ sliceKeys: 1 }).create();
   /** This replica writes each snapshot at once, and then restarts from it. */
-  #restarted = storeDefinition().create();
+  #restarted: StoreMachine;
+  readonly #restartedDefinition: ReturnType<typeof storeDefinition>;
   #snapshot: { readonly slow: SlowSnapshot; readonly expected: readonly SectionBlock[] } | null =
     null;
   #index = 0;
   #time = 0;
 
   constructor(seed: number) {
+    const hasJobs = seed % 2 === 0;
+    // If a put drops the data of more jobs than fit in a slice, the drops follow the put within its
+    // revision. Replicas with jobs must therefore have the same slices, as real nodes do.
+    this.#restartedDefinition = storeDefinition(hasJobs ? { sliceKeys: 1 } : {});
+    this.#restarted = this.#restartedDefinition.create();
     this.#random = seededRandom(seed);
     this.#requests = new CacheRequests(this.model, {
       caches: this.#random,
       counters: this.#random,
+      jobs: hasJobs ? this.#random : null,
     });
     this.#raise(8);
     this.#apply({ kind: "register", nonce: 1 });
@@ -125,8 +132,8 @@ class Run {
     const drawn = this.#random.below(60);
     if (drawn === 0) this.#changeQuota();
     // A snapshot is never written across a change of level.
-    else if (drawn > 57 && this.model.level < latestLevel && this.#snapshot === null)
-      this.#raise(latestLevel);
+    else if (drawn > 56 && this.model.level < latestLevel && this.#snapshot === null)
+      this.#raise(this.model.level + 1);
     else if (drawn === 1) this.#send({ kind: "lease-grant", ttlMs: 500, lease: 0 });
     else if (drawn === 2)
       this.#send({ kind: "keep-history", durationMs: pick(this.#random, [0, 900]) });
@@ -152,7 +159,7 @@ class Run {
     if (this.#snapshot === null && this.#random.below(8) === 0) {
       const expected = new SlowSnapshot(this.#restarted).finish();
       this.#snapshot = { slow: new SlowSnapshot(this.#busy), expected };
-      const loader = storeDefinition().restore(featureLevel(this.model.level));
+      const loader = this.#restartedDefinition.restore(featureLevel(this.model.level));
       for (const block of expected) loader.add(block);
       this.#restarted = must(loader.finish(), "the snapshot is valid");
     } else if (this.#snapshot?.slow.advance() === false) {
@@ -170,7 +177,7 @@ class Run {
   }
 }
 
-test("a store with caches follows the model through snapshots, changing quotas, a named key and a new level", () => {
+test("a store with caches and completed jobs follows the model through snapshots, changing quotas, a named key and a new level", () => {
   for (let seed = 1; seed <= sweep({ sample: 10, whole: 150 }); seed++) {
     const run = new Run(seed);
     for (let step = 0; step < 200; step++) run.step();

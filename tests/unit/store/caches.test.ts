@@ -7,6 +7,7 @@ import { describe, expect, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
+import { quotaWarningShare } from "../../../src/machine/quota.ts";
 import { childSchema } from "../../../src/operations/access-commands.ts";
 import { cachePrefixOf } from "../../../src/operations/cache-keys.ts";
 import { getOperation, putOperation } from "../../../src/operations/command.ts";
@@ -20,7 +21,13 @@ import { capacityFact } from "../../../src/store/facts/capacity.ts";
 import { StoreUses } from "../../../src/store/facts/limit-uses.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
 import { recoveryJumpEntries } from "../../../src/store/recovery-jump.ts";
-import { cacheBytes, usedBytes, usedBytesWithCaches } from "../../../src/store/space/usage.ts";
+import {
+  cacheBytes,
+  cacheBytesOfKey,
+  usedBytes,
+  usedBytesWithCaches,
+  windowCounterBytes,
+} from "../../../src/store/space/usage.ts";
 import { readStore } from "../../../src/store/store.ts";
 import { ChangeLog } from "../../../src/store/watches/change-log.ts";
 import { readChangePage } from "../../../src/store/watches/change-pages.ts";
@@ -203,8 +210,8 @@ describe("completed jobs", () => {
   test.each([
     ["an entry", entry("new")],
     ["another key", "other"],
-  ])("%s takes the data of jobs only once all older entries are evicted", (_, key) => {
-    const bench = new Bench();
+  ])("at level 10, %s takes the data of jobs only after all older entries", (_, key) => {
+    const bench = new Bench(10);
     for (let at = 1; at <= 5; at++) bench.complete(at);
     for (const name of "abc") bench.write(put(entry(name), 1000));
     bench.write(put("filler", 50_000));
@@ -214,6 +221,24 @@ describe("completed jobs", () => {
     expect([bench.jobsWithData, older()]).toEqual([[1, 2, 3, 4, 5], ["c"]]);
     expect(bench.write(put(key, 5000)).kind).toBe("written");
     expect([bench.jobsWithData, older()]).toEqual([[3, 4, 5], []]);
+  });
+
+  test("a cache that is exactly as large as the data of jobs gives way first", () => {
+    const bench = new Bench();
+    bench.complete(1);
+    bench.write(put(entry("a"), bench.store.queues.droppable.bytes - 160 - 2 * entry("a").length));
+    bench.write(put("filler", 50_000));
+    bench.setQuota(usedBytesWithCaches(bench.store) - 1);
+    expect([bench.jobsWithData, bench.entries()]).toEqual([[1], []]);
+  });
+
+  test("the jobs of other applications do not count within a named key's quota", () => {
+    const bench = new Bench();
+    for (let at = 1; at <= 9; at++) bench.complete(at, "other");
+    bench.complete(10, "web/q");
+    const write = createKey(bench, "web", ["web/"], 5000);
+    for (let at = 0; at < 9; at++) write(put(entry(at, "web/c"), 1000));
+    expect([bench.jobsWithData.length, bench.entries("web/c").length]).toEqual([10, 3]);
   });
 
   test("a flood of window counters takes no data of jobs", () => {
@@ -266,6 +291,148 @@ describe("completed jobs", () => {
     const expiry = { kind: "ttl", ttlMs: 9000 };
     expect(write(put("lock/web/a/000000000001", 500, { expiry })).kind).toBe("written");
     expect(bench.jobsWithData).toEqual([1]);
+  });
+});
+
+describe.each(["the store's", "a named key's"])("sharing %s quota", (owner) => {
+  const quotaBytes = 400_000;
+  const isNamed = owner !== "the store's";
+
+  /** A store in which other data takes `otherShare` of the quota. */
+  function createShop(otherShare) {
+    const bench = new Bench().setQuota(isNamed ? 1e9 : quotaBytes);
+    bench.apply({ kind: "time", unixMs: 2 ** 41, doubtMs: 0 });
+    const write = isNamed
+      ? createKey(bench, "web", ["web/"], quotaBytes)
+      : (operation) => bench.write(operation);
+    const { store } = bench;
+    const keyQuota = isNamed ? store.access.byName.get("web").quota : null;
+    write(put("web/other", otherShare * quotaBytes));
+    let count = 0;
+    const job = () => ({ id: "a", end: { finishedAt: count }, data: "d".repeat(4000) });
+    return {
+      bench,
+      write,
+      putEntry: (bytes = 1000) => write(put(entry(++count, "web/c"), bytes)),
+      complete: () =>
+        write(putOperation(`queue/web/q/:id/${++count}`, encodeUtf8(JSON.stringify(job())))),
+      countVisit: () =>
+        write({ kind: "incr", key: windowKeyOf(`web/${++count}`.padEnd(900)), by: 1, ttlMs: 1e6 }),
+      entryBytes: () => (isNamed ? cacheBytesOfKey(store, keyQuota) : cacheBytes(store)),
+      dataBytes: () => store.queues.droppable.bytes,
+      isWarning: () =>
+        new StoreUses()
+          .measure(store, null, 0)
+          .some(({ used, max }) => used >= quotaWarningShare * max),
+    };
+  }
+
+  test.each([
+    ["complete", "putEntry"],
+    ["putEntry", "complete"],
+  ])(
+    "after %s has filled it, %s gets half of the space that other data leaves",
+    (first, second) => {
+      const shop = createShop(0.4);
+      times(250, () => shop[first]());
+      expect(Math.max(shop.entryBytes(), shop.dataBytes())).toBeGreaterThan(0.45 * quotaBytes);
+      times(second === "complete" ? 40 : 250, () => shop[second]());
+      expect(shop.entryBytes() - shop.dataBytes()).toBeWithin(-5500, 5500);
+      expect(shop.entryBytes()).toBeGreaterThan(0.2 * quotaBytes);
+    },
+  );
+
+  test("a busy cache leaves a small history its data", () => {
+    const shop = createShop(0.4);
+    for (let at = 0; at < 600; at++) at % 60 === 0 ? shop.complete() : shop.putEntry();
+    expect(shop.bench.jobsWithData.length).toBe(10);
+    expect(shop.entryBytes()).toBeGreaterThan(0.45 * quotaBytes);
+  });
+
+  test("a long history leaves a small cache its entries", () => {
+    const shop = createShop(0.4);
+    times(30, () => shop.putEntry());
+    times(200, () => shop.complete());
+    expect(shop.bench.entries("web/c").length).toBe(30);
+    expect(shop.dataBytes()).toBeGreaterThan(0.4 * quotaBytes);
+  });
+
+  test("other data takes its space from the larger part, and then from both", () => {
+    const shop = createShop(0);
+    times(50, () => shop.putEntry());
+    times(60, () => shop.complete());
+    expect(shop.write(put("web/a", 200_000)).kind).toBe("written");
+    expect(shop.bench.entries("web/c").length).toBe(50);
+    expect(shop.write(put("web/b", 140_000)).kind).toBe("written");
+    expect(shop.entryBytes() - shop.dataBytes()).toBeWithin(-5500, 5500);
+    expect(shop.entryBytes()).toBeGreaterThan(20_000);
+  });
+
+  test.each([
+    [10, 190_000, 205_000],
+    [100, 105_000, 120_000],
+  ])("beside %d jobs, one entry gets %d bytes but not %d", (jobs, fitting, tooLarge) => {
+    const shop = createShop(0.4);
+    times(jobs, () => shop.complete());
+    const before = shop.dataBytes();
+    expect([shop.putEntry(tooLarge).kind, shop.dataBytes()]).toEqual(["store-full", before]);
+    expect(shop.putEntry(fitting).kind).toBe("written");
+  });
+
+  test("windows beyond their reserve go before the data of jobs, but not before a larger cache", () => {
+    const shop = createShop(0.4);
+    const windowBytes = () => windowCounterBytes(shop.bench.store);
+    times(35, () => shop.countVisit());
+    const before = windowBytes();
+    times(250, () => shop.putEntry());
+    expect(windowBytes()).toBe(before);
+    times(30, () => shop.complete());
+    // Half of the shared space, about 118,000 bytes, holds the data of 29 jobs.
+    expect(shop.bench.jobsWithData.length).toBe(29);
+    expect(windowBytes()).toBeWithin(30_000, 32 * 1024 + 1);
+  });
+
+  test("unless the warning is on, a cache gets about a tenth of the quota", () => {
+    const outcomes = new Set();
+    for (const otherShare of [0.5, 0.77, 0.79, 0.81, 0.99])
+      for (const flood of ["complete", "countVisit"]) {
+        const shop = createShop(otherShare);
+        times(60, () => shop[flood]());
+        for (let at = 0; at < 100; at++) at % 4 === 3 ? shop[flood]() : shop.putEntry();
+        outcomes.add(shop.isWarning());
+        if (!shop.isWarning()) expect(shop.entryBytes()).toBeGreaterThan(0.09 * quotaBytes);
+      }
+    expect(outcomes.size).toBe(2);
+  });
+});
+
+describe("jobs whose results are far larger than their data", () => {
+  function createHistory() {
+    const bench = new Bench().setQuota(32 << 20);
+    for (let at = 1; at <= 400; at++) {
+      const job = { end: { finishedAt: at }, data: "d".repeat(4000), result: "r".repeat(16_000) };
+      bench.write(putOperation(`queue/q/:id/${at}`, encodeUtf8(JSON.stringify(job))));
+    }
+    bench.fill(entry(""), 300, 1000);
+    return bench;
+  }
+
+  test("give way to a lower quota page by page, and a smaller cache stays", () => {
+    const bench = createHistory();
+    const quotaBytes = usedBytesWithCaches(bench.store) - 1e6;
+    bench.setQuota(quotaBytes);
+    expect(bench.isTimerDue).toBe(true);
+    for (let page = 0; page < 5; page++) bench.apply({ kind: "expire", leases: [] });
+    expect([bench.isTimerDue, bench.entries().length]).toEqual([false, 300]);
+  });
+
+  test("do not let a write exceed the quota while the cache can give way", () => {
+    const bench = createHistory();
+    const quotaBytes = usedBytesWithCaches(bench.store);
+    bench.setQuota(quotaBytes);
+    bench.store.keys.limits = { ...bench.store.keys.limits, listBytesMax: 1000 };
+    expect(bench.write(put("other", 200_000)).kind).toBe("written");
+    expect(usedBytesWithCaches(bench.store)).toBeLessThanOrEqual(quotaBytes);
   });
 });
 

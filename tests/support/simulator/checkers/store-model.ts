@@ -273,7 +273,7 @@ export class StoreModel {
   #belongsToSender(key: string): boolean {
     const name = this.isEntry(key)
       ? key.slice(cachesPrefix.length)
-      : key.replace(/^rate-limit\//, "");
+      : key.replace(/^(rate-limit|queue)\//, "");
     return this.#sender?.prefixes.some((prefix) => name.startsWith(prefix)) ?? false;
   }
 
@@ -293,13 +293,42 @@ export class StoreModel {
   }
 
   /**
+   * Returns the completed jobs that have data worth dropping, oldest first. With `isOwn`, returns
+   * only the sender's. The simulator writes such jobs at level 9 and above.
+   */
+  #jobsWithData(isOwn: boolean): readonly JobWithData[] {
+    return this.keys
+      .flatMap((key) => {
+        if (!/^queue\/.*\/:id\//.test(key) || (isOwn && !this.#belongsToSender(key))) return [];
+        const held = this.#valueAt(key, Number.POSITIVE_INFINITY);
+        return (held && parseJobWithData(key, held.value)) ?? [];
+      })
+      .sort((a, b) => a.finishedAt - b.finishedAt);
+  }
+
+  #dropData({ key, rest }: JobWithData): void {
+    this.#change(this.lastIndex, key, { value: rest, lease: 0 }, { hasAuthor: false });
+  }
+
+  /** Returns how much of a quota new entries may take, if the other keys have `size` bytes. */
+  #roomForEntries(quotaBytes: number, size: number, isOwn: boolean): number {
+    const dataBytes = dataBytesOf(this.#jobsWithData(isOwn));
+    const sharedBytes = quotaBytes - size + dataBytes;
+    return this.level < 11 ? sharedBytes : Math.max(quotaBytes - size, Math.ceil(sharedBytes / 2));
+  }
+
+  /**
    * Returns the entries among `writes` that would not fit even if all older entries were evicted,
    * each with the reply that refuses it.
    */
   #unfitEntries(writes: ReadonlyMap<string, ModelWrite | null>): ReadonlyMap<string, Reply> {
     const unfit = new Map<string, Reply>();
-    let storeRoom = Math.min(this.#cacheShareBytes, this.#quotaBytes - this.#sizeWith(writes));
-    let senderRoom = (this.#sender?.quotaBytes ?? Infinity) - this.#senderSizeWith(writes);
+    let storeRoom = Math.min(
+      this.#cacheShareBytes,
+      this.#roomForEntries(this.#quotaBytes, this.#sizeWith(writes), false),
+    );
+    const senderBytes = this.#sender?.quotaBytes ?? Infinity;
+    let senderRoom = this.#roomForEntries(senderBytes, this.#senderSizeWith(writes), true);
     for (const [key, write] of writes) {
       if (write === null || !this.isEntry(key)) continue;
       if (this.#itemSize(key, write) > senderRoom) unfit.set(key, this.#fullForSender());
@@ -322,32 +351,46 @@ export class StoreModel {
     return { kind: "store-full", resource, quotaBytes: this.#quotaBytes };
   }
 
-  /** Evicts the oldest entries, one at a time, until the store is within its limits. */
+  /** Evicts entries and drops the data of jobs, one at a time, until the store is within its limits. */
   #evict(index: LogIndex, command: StoreCommand): void {
     const sender = this.#sender;
-    const senderSize = (): number =>
-      this.#senderSizeWith(new Map()) +
-      sum(
-        this.#entries.map((one) =>
-          this.#belongsToSender(one.key) ? this.#itemSize(one.key, one) : 0,
-        ),
-      );
+    const isOlder = ({ key }: { readonly key: string }): boolean =>
+      this.versionAt(key, index)!.index < index;
+    const entriesOf = (isOwn: boolean) =>
+      this.#entries.filter(({ key }) => !isOwn || this.#belongsToSender(key));
+    const cacheSizeOf = (isOwn: boolean): number =>
+      isOwn ? sum(entriesOf(true).map((one) => this.#itemSize(one.key, one))) : this.cacheSize;
     const evictOldest = (isOwn: boolean): boolean => {
-      const oldest = this.#entries.find(
-        ({ key }) =>
-          this.versionAt(key, index)!.index < index && (!isOwn || this.#belongsToSender(key)),
-      );
+      const oldest = entriesOf(isOwn).find(isOlder);
       if (oldest === undefined) return false;
       this.#change(index, oldest.key, null, { hasAuthor: false });
       this.#coverage.add(isOwn ? "evictions-for-named-key" : "evictions");
       if (command.kind === "quota") this.#coverage.add("evictions-for-lower-quota");
       return true;
     };
+    const dropOldest = (isOwn: boolean): boolean => {
+      const oldest = this.#jobsWithData(isOwn).find(isOlder);
+      if (oldest === undefined) return false;
+      this.#dropData(oldest);
+      this.#coverage.add(isOwn ? "data-dropped-for-own-caches" : "data-dropped-for-caches");
+      return true;
+    };
+    const freeOne = (isOwn: boolean): boolean => {
+      const cacheSize = cacheSizeOf(isOwn);
+      if (this.level >= 10 && cacheSize === 0) return false;
+      const areJobsLarger = dataBytesOf(this.#jobsWithData(isOwn)) > cacheSize;
+      return this.level === 9 || (this.level >= 11 && areJobsLarger)
+        ? dropOldest(isOwn) || evictOldest(isOwn)
+        : evictOldest(isOwn) || dropOldest(isOwn);
+    };
     if (!this.hasCaches) return;
-    while (sender !== undefined && senderSize() > sender.quotaBytes && evictOldest(true));
-    const isOver = (): boolean =>
-      this.cacheSize > Math.min(this.#cacheShareBytes, this.#quotaBytes - this.size);
-    while (isOver() && evictOldest(false));
+    const hadEntries = this.cacheSize > 0;
+    if (sender !== undefined && cacheSizeOf(true) > 0) {
+      const size = (): number => this.#senderSizeWith(new Map()) + cacheSizeOf(true);
+      while (size() > sender.quotaBytes && freeOne(true));
+    }
+    while (this.cacheSize > this.#cacheShareBytes && evictOldest(false));
+    while (hadEntries && this.size + this.cacheSize > this.#quotaBytes && freeOne(false));
     if (sender !== undefined) this.#evictWindowCounters(index, sender);
     this.#evictWindowCounters(index, null);
   }
@@ -422,7 +465,8 @@ export class StoreModel {
 
   /**
    * Returns a `store-full` reply if the writes would grow the store beyond its quota and any
-   * reserve that they may use. Otherwise returns null. `sums` are the results of the increments.
+   * reserve that they may use. Otherwise drops the data of jobs as far as necessary, and returns
+   * null. `sums` are the results of the increments.
    */
   #refusal(
     writes: ReadonlyMap<string, ModelWrite | null>,
@@ -432,25 +476,48 @@ export class StoreModel {
     const counts = new Map([...sums].filter(([key]) => this.level >= 9 && isCounter(key)));
     const beyondShare = this.#refusalOfCounts(counts);
     if (beyondShare !== null) return beyondShare;
-    if (this.#sender !== undefined) {
-      const sizeMax = Math.max(this.#sender.quotaBytes, this.#senderSizeWith(new Map()));
-      if (this.#senderSizeWith(writes) > sizeMax) return this.#fullForSender();
+    const senderSize = this.#senderSizeWith(writes);
+    const senderGrows = senderSize > this.#senderSizeWith(new Map());
+    const senderLacks = senderGrows ? senderSize - this.#sender!.quotaBytes : 0;
+    const storeLacks = this.#lackingBytes(writes, grantedLeases, counts);
+    const jobsOf = (isOwn: boolean) =>
+      this.#jobsWithData(isOwn).filter(({ key }) => !writes.has(key));
+    if (senderLacks > dataBytesOf(jobsOf(true))) return this.#fullForSender();
+    if (storeLacks > dataBytesOf(jobsOf(false))) {
+      const full = this.#fullStore();
+      this.#coverage.add(full.resource === "disk" ? "full-by-disk" : "full-by-memory");
+      return full;
     }
-    if (this.quota === null) return null;
-    const { memoryBytes, diskBytes } = this.quota;
+    let freedBytes = 0;
+    for (const isOwn of [true, false])
+      for (const job of jobsOf(isOwn)) {
+        if (freedBytes >= (isOwn ? senderLacks : storeLacks)) break;
+        freedBytes += job.dataBytes;
+        this.#dropData(job);
+        this.#coverage.add("data-dropped-for-writes");
+      }
+    return null;
+  }
+
+  /** Returns by how much the writes exceed the store's quota and any reserve that they may use. */
+  #lackingBytes(
+    writes: ReadonlyMap<string, ModelWrite | null>,
+    grantedLeases: number,
+    counts: Sums,
+  ): number {
+    if (this.quota === null) return 0;
     const quotaBytes = this.#quotaBytes;
     const size = this.#sizeWith(writes) + 512 * grantedLeases;
-    if (size <= quotaBytes) return null;
-    const resource = diskBytes < memoryBytes ? "disk" : "memory";
-    const isGrowing = size > this.size;
-    const share = isGrowing && this.level >= 3 ? this.#reserveShare(writes, counts) : 0;
-    if (share > 0) {
-      this.#reserveBase = Math.max(quotaBytes, Math.min(this.#reserveBase, this.size));
-      this.#coverage.add("reserve-used");
-      if (size <= this.#reserveBase + share * Math.max(256 << 10, memoryBytes / 16)) return null;
+    if (size <= quotaBytes) return 0;
+    if (size <= this.size) {
+      this.#coverage.add("writes-above-quota");
+      return 0;
     }
-    this.#coverage.add(isGrowing ? `full-by-${resource}` : "writes-above-quota");
-    return isGrowing ? { kind: "store-full", resource, quotaBytes } : null;
+    const share = this.level >= 3 ? this.#reserveShare(writes, counts) : 0;
+    if (share === 0) return size - quotaBytes;
+    this.#reserveBase = Math.max(quotaBytes, Math.min(this.#reserveBase, this.size));
+    this.#coverage.add("reserve-used");
+    return size - this.#reserveBase - share * Math.max(256 << 10, this.quota.memoryBytes / 16);
   }
 
   /** Returns a `store-full` reply if the counters would outgrow the rate limits' share. */
@@ -1219,6 +1286,23 @@ const isAttached = ({ lease, expiresAt }: ModelWrite): boolean =>
 
 const entrySize = (key: string, { value, lease }: ModelWrite): number =>
   160 + 2 * key.length + value.length + (lease === 0 ? 0 : 80);
+
+/** A completed job. `rest` is its record without its data. */
+type JobWithData = {
+  readonly key: string;
+  readonly finishedAt: number;
+  readonly dataBytes: number;
+  readonly rest: Uint8Array;
+};
+
+function parseJobWithData(key: string, value: Uint8Array): JobWithData | null {
+  const { data, ...fields } = JSON.parse(toBinaryString(value));
+  if (data === undefined || JSON.stringify(data).length < 256) return null;
+  const rest = encodeUtf8(JSON.stringify(fields));
+  return { key, finishedAt: fields.end.finishedAt, dataBytes: value.length - rest.length, rest };
+}
+
+const dataBytesOf = (jobs: readonly JobWithData[]): number => sum(jobs.map((job) => job.dataBytes));
 
 const noLeaseForEntry: Reply = { kind: "lease-limit", of: "keys" };
 

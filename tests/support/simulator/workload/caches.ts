@@ -1,7 +1,7 @@
 /**
  * Generates requests for cache entries, alone and mixed with other keys. Some are sent on behalf of
  * a named key, whose quota changes during the run. These runs have small quotas, so they also get
- * the writes to counters, and messages.
+ * the writes to counters, messages, and completed jobs, whose data competes with the entries.
  */
 import { encodeUtf8 } from "../../../../src/base/bytes.ts";
 import { type LogIndex, revision as toRevision } from "../../../../src/base/ids.ts";
@@ -16,6 +16,7 @@ import {
   putOperation,
   type TxnOperation,
 } from "../../../../src/operations/command.ts";
+import { queueKeysOf } from "../../../../src/operations/queues/queue-keys.ts";
 import { prefixGrants } from "../../../../src/operations/rights.ts";
 import { pick } from "../../../../src/simulator/distributions.ts";
 import type { StoreModel } from "../checkers/store-model.ts";
@@ -35,9 +36,15 @@ export class CacheRequests {
   readonly #model: StoreModel;
   readonly #random: Random;
   readonly #counterRandom: Random;
+  /** Null if no jobs are written. */
+  readonly #jobRandom: Random | null;
   #valueCount = 0;
 
-  constructor(model: StoreModel, streams: Readonly<Record<"caches" | "counters", Random>>) {
+  constructor(
+    model: StoreModel,
+    streams: { readonly caches: Random; readonly counters: Random; readonly jobs: Random | null },
+  ) {
+    this.#jobRandom = streams.jobs;
     this.#model = model;
     this.#random = streams.caches;
     this.#counterRandom = streams.counters;
@@ -53,13 +60,29 @@ export class CacheRequests {
       const operation = drawCounterWrite(this.#counterRandom, tenantPrefix);
       return isNamed ? { operation, onBehalfOf: keyName } : { operation };
     }
+    if (this.#model.hasCaches && this.#jobRandom?.below(5) === 0) {
+      const operation = this.#completeJob(isNamed ? tenantCache : pick(random, ["a", tenantCache]));
+      return isNamed ? { operation, onBehalfOf: keyName } : { operation };
+    }
     return isNamed
       ? { operation: this.#write([tenantCache], true), onBehalfOf: keyName }
       : { operation: this.#write(["a", "a/b", tenantCache], false) };
   }
 
+  /** Writes the record of a completed job, or deletes it to leave space for others. */
+  #completeJob(queue: string): Operation {
+    const random = this.#random;
+    const id = `${random.below(2)}`;
+    const key = queueKeysOf(queue).id + id;
+    if (random.below(5) === 0) return { kind: "delete", key };
+    const end = { finishedAt: 1e12 + ++this.#valueCount };
+    const data = "d".repeat(240 + random.below(300));
+    const record = { id, failures: 0, expiries: 0, data, end };
+    return putOperation(key, encodeUtf8(JSON.stringify(record)));
+  }
+
   #changeNamedKey(exists: boolean): Operation {
-    const quotaBytes = 200 + this.#random.below(1200);
+    const quotaBytes = 200 + this.#random.below(1600);
     if (exists)
       return { kind: "access", change: { kind: "set-key-quota", name: keyName, quotaBytes } };
     const key = { id: "7".repeat(32), secret: 1, createdAt: 0, expiresAt: null };

@@ -92,6 +92,7 @@ export class RequestGenerator {
     this.#cacheRandom = world.randomStream("caches");
     this.#caches = new CacheRequests(world.storeModel, {
       caches: this.#cacheRandom,
+      jobs: world.randomStream("completed jobs"),
       counters: world.randomStream("counters"),
     });
   }
