@@ -10,6 +10,7 @@ import { noRevision } from "../../../../src/base/ids.ts";
 import { isCacheKey } from "../../../../src/operations/cache-keys.ts";
 import type { Operation, Reply } from "../../../../src/operations/command.ts";
 import { isInRange } from "../../../../src/operations/command.ts";
+import { parseQueueKey } from "../../../../src/operations/queues/queue-keys.ts";
 import type {
   HistoryOperation,
   RegisterAction,
@@ -37,6 +38,8 @@ export function toHistory(requests: readonly RequestRecord[]): readonly HistoryO
       if (incremented.has(key)) continue;
       // A register cannot be evicted. The oracle checks the reads of cache entries against the model.
       if (isCacheKey(key)) continue;
+      // The same holds for a completed job, whose data the store can drop.
+      if (parseQueueKey(key)?.kind === "id") continue;
       // The register model cannot represent a lease, which may delete its keys at any time, or a
       // range delete, which removes many keys together.
       if (leased.has(key) || deletedRanges.some((range) => isInRange(range, key))) continue;
