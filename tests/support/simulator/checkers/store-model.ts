@@ -23,6 +23,7 @@ import {
 } from "../../../../src/base/ids.ts";
 import { formatRequestId, type RequestId } from "../../../../src/client/request.ts";
 import type { Capacity } from "../../../../src/machine/quota.ts";
+import { realTimeMin } from "../../../../src/operations/clock-operations.ts";
 import type { StoreLimits } from "../../../../src/operations/command.ts";
 import {
   type Compare,
@@ -142,6 +143,8 @@ export class StoreModel {
   readonly leases: LeaseModel;
   /** The index of the last command that was applied. */
   lastIndex: LogIndex = noIndex;
+  /** The real time of the last transaction, or its cluster time if the store's clock was not set. */
+  lastTransactionTime = 0;
   quota: Capacity | null = null;
   readonly #namedKeys = new Map<string, NamedKey>();
   /** The named key that sent the current command. */
@@ -1240,8 +1243,12 @@ export class StoreModel {
   /** Runs a transaction and applies its writes. A rejected transaction changes nothing. */
   #transact(at: CommitPoint, operation: Transaction): Reply {
     const { index } = at;
+    const clock = this.leases.clockAt(index);
+    const now = clock.isSet ? realTime(clock, at.time) : at.time;
+    this.lastTransactionTime = now;
     const transaction = new TransactionModel({
       level: this.level,
+      msUntil: (due) => due - (due >= realTimeMin ? now : at.time),
       firstLeaseId: index + this.leases.idOffset,
       revision: this.#revisionAt(index),
       keys: this.keys,
@@ -1420,6 +1427,8 @@ function addInteger(
 
 type TransactionStart = View & {
   readonly level: number;
+  /** Returns the milliseconds from the transaction until a job's due time. */
+  readonly msUntil: (due: number) => number;
   readonly firstLeaseId: LeaseId;
   readonly hasLease: (id: LeaseId) => boolean;
   readonly tagOf: (id: LeaseId) => LeaseTag;
@@ -1570,7 +1579,9 @@ class TransactionModel {
   }
 }
 
-function compareHolds(compare: Compare, store: View): boolean {
+const dueTimePattern = /^queue\/[^:]+\/:waiting\/([0-9a-f]{12})-/;
+
+function compareHolds(compare: Compare, store: TransactionStart): boolean {
   switch (compare.kind) {
     case "and":
       return compare.operands.every((one) => compareHolds(one, store));
@@ -1592,7 +1603,13 @@ function compareHolds(compare: Compare, store: View): boolean {
     const orderOf = (text: string): number => Number(text > operand) - Number(text < operand);
     return held.every(({ value }) => relationHolds(relation, orderOf(toBinaryString(value))));
   }
-  assert(compare.field !== "delay", "queues have a simulation of their own");
+  if (compare.field === "delay") {
+    // Only the key of a queued job has a delay. Its due time is the first number in the key.
+    const due =
+      held.length > 0 && typeof keys === "string" ? dueTimePattern.exec(keys)?.[1] : undefined;
+    const delayMs = due === undefined ? 0 : store.msUntil(Number.parseInt(due, 16));
+    return relationHolds(relation, Math.max(0, delayMs) - compare.operand);
+  }
   if (compare.field === "lease") {
     const operand = { lease: compare.operand, leaseTag: compare.leaseTag };
     return (held.length === 0 ? [{ lease: 0 }] : held).every((one) =>

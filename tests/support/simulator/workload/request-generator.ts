@@ -25,6 +25,7 @@ import {
   type TxnOperation,
 } from "../../../../src/operations/command.ts";
 import { isReadOperation } from "../../../../src/operations/declarations.ts";
+import { formatDue } from "../../../../src/operations/queues/timed-steps.ts";
 import { chooseJump } from "../../../../src/operations/revision-jump.ts";
 import { pick } from "../../../../src/simulator/distributions.ts";
 import { bernoulli, pickWeighted, randomFraction } from "../chance.ts";
@@ -66,6 +67,9 @@ const leasedKeyCount = 4;
 const knownLeasesMax = 12;
 const compareDepthMax = 3;
 
+const jobPrefix = "queue/q/:waiting/";
+const jobKeyOf = (due: number): string => `${jobPrefix}${formatDue(due)}-000000000001-0000`;
+
 export class RequestGenerator {
   readonly #world: StoreWorld;
   readonly #random: Random;
@@ -82,6 +86,9 @@ export class RequestGenerator {
   readonly #importRandom: Random;
   readonly #cacheRandom: Random;
   readonly #caches: CacheRequests;
+  readonly #delayRandom: Random;
+  /** The key of the latest delayed job. */
+  #jobKey = jobKeyOf(0);
 
   constructor(world: StoreWorld, random: Random) {
     this.#world = world;
@@ -90,6 +97,7 @@ export class RequestGenerator {
     this.#etcdRandom = world.randomStream("etcd");
     this.#importRandom = world.randomStream("imports");
     this.#cacheRandom = world.randomStream("caches");
+    this.#delayRandom = world.randomStream("delays");
     this.#caches = new CacheRequests(world.storeModel, {
       caches: this.#cacheRandom,
       jobs: world.randomStream("completed jobs"),
@@ -158,6 +166,8 @@ export class RequestGenerator {
       case "incr":
         return linearizable(this.#incr());
       case "txn":
+        if (this.#world.storeModel.level >= 11 && this.#delayRandom.below(5) === 0)
+          return linearizable(this.#delayTransaction());
         return linearizable(this.#transaction(client));
       case "get":
         return linearizable(this.#get(key));
@@ -260,6 +270,26 @@ export class RequestGenerator {
     const drawn = this.#etcdRandom.below(20);
     if (drawn === 0) parts.failure.push({ kind: "abort" });
     return drawn === 1 ? { kind: "txn", ...parts, isUnbounded: true } : { kind: "txn", ...parts };
+  }
+
+  /** Replaces the delayed job with another one, or compares a delay. Only the job's key has one. */
+  #delayTransaction(): TxnOperation {
+    const random = this.#delayRandom;
+    const key = this.#jobKey;
+    const compare: Compare = {
+      kind: "number",
+      field: "delay",
+      keys: pick(random, [key, key, key, "key-0", { prefix: key, from: "", to: "" }]),
+      relation: pick(random, comparisonOperators),
+      operand: pick(random, [0, 0, 100, 1000]),
+    };
+    if (random.below(3) > 0) return { kind: "txn", compare, success: [], failure: [] };
+    this.#jobKey = jobKeyOf(this.#world.storeModel.lastTransactionTime + random.below(3000));
+    const steps: TxnOperation[] = [
+      { kind: "delete-range", prefix: jobPrefix, from: "", to: "" },
+      putOperation(this.#jobKey, encodeUtf8("{}")),
+    ];
+    return { kind: "txn", compare, success: steps, failure: steps };
   }
 
   /** Sometimes generates a lease tag. */
