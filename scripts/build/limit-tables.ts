@@ -263,9 +263,34 @@ export const limitTables: Readonly<Record<string, string>> = {
     [
       "`backoffMs`",
       duration(backoffMsDefault),
-      "The delay before the first retry, which doubles with each attempt, or a [function](#retries-and-errors).",
+      "The delay before the first retry, which doubles with each attempt, or a [function](library/jobs.md#workoptions).",
     ],
-    ["`backoffFor`", "None", "Chooses the [delay](#retries-and-errors) for a particular job."],
+    ["`backoffFor`", "None", "Chooses the delay for a particular job."],
+    [
+      "`runTimeoutMs`",
+      "None",
+      "After this time, the handler's signal is aborted and the attempt fails.",
+    ],
+    ["`keepCompletedCount`", "No limit", "How many completed jobs to [keep](#what-is-kept)."],
+    ["`keepFailedCount`", "No limit", "How many failed jobs to [keep](#what-is-kept)."],
+    ["`keepFailedMs`", "Forever", "How long to keep failed jobs."],
+    [
+      "`onError`",
+      "Process warnings",
+      "Called when an attempt fails or the worker has an error. The worker keeps running.",
+    ],
+    ["`onCompleted`", "None", "Called after a completed job has been committed."],
+    [
+      "`limit`",
+      "None",
+      "A rate limit, `{ jobs, windowMs }`, shared by the workers that use the same `windowMs`.",
+    ],
+    ["`ttlMs`", duration(worker.ttlMs), "The duration of a job's lease, which the worker renews."],
+    [
+      "`abortGraceMs`",
+      duration(worker.abortGraceMs),
+      "How long a handler keeps its slot after its job is [canceled or lost](#stopping-and-losing-jobs).",
+    ],
     ["`maxCrashes`", count(worker.maxCrashes), "A job fails after this many [crashes](#crashes)."],
     [
       "`isolateAfterCrashes`",
@@ -273,33 +298,9 @@ export const limitTables: Readonly<Record<string, string>> = {
       "After this many [crashes](#crashes), a job's last run has the worker to itself.",
     ],
     [
-      "`runTimeoutMs`",
-      "None",
-      "After this time, the handler's signal is aborted and the attempt fails.",
-    ],
-    [
-      "`abortGraceMs`",
-      duration(worker.abortGraceMs),
-      "How long a handler keeps its slot after its job is [canceled or lost](#stopping-and-losing-jobs).",
-    ],
-    [
-      "`limit`",
-      "None",
-      "A rate limit, `{ jobs, windowMs }`, shared by the workers that use the same `windowMs`.",
-    ],
-    ["`keepFailedMs`", "Forever", "How long to keep failed jobs."],
-    ["`keepFailedCount`", "No limit", "How many failed jobs to [keep](#what-is-kept)."],
-    ["`ttlMs`", duration(worker.ttlMs), "The duration of a job's lease, which the worker renews."],
-    [
       "`prefetch`",
       count(worker.prefetch),
       "The maximum number of jobs to [prefetch](#prefetching).",
     ],
-    [
-      "`onError`",
-      "Process warnings",
-      "Called when an attempt fails or the worker has an error. The worker keeps running.",
-    ],
-    ["`onCompleted`", "None", "Called after a completed job has been committed."],
   ]),
 };

@@ -386,8 +386,8 @@ export class Boat {
   }
 
   /** @internal */
-  txnEach(transactions: readonly JobTransaction[]): Promise<number> {
-    return transactEach(this.#requests, transactions);
+  txnEach(transactions: readonly JobTransaction[], options?: CallOptions): Promise<number> {
+    return transactEach(this.#requests, transactions, options);
   }
 
   /** @internal */

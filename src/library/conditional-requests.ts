@@ -1,9 +1,9 @@
-/** Sends the transactions for confirmed changes to a queue, which the public `txn` cannot express. */
+/** Sends the transactions for conditional changes to a queue, which the public `txn` cannot express. */
 import { sweepOperation } from "../connection/queue-removal.ts";
 import type { TxnOperation } from "../operations/command.ts";
 import type { SweepStep, SweptReply } from "../operations/queues/queue-operations.ts";
 import { withStack } from "./call-stack.ts";
-import type { Requests } from "./calls.ts";
+import type { CallOptions, Requests } from "./calls.ts";
 import { encodeKey } from "./entry.ts";
 import { replyError } from "./errors.ts";
 import {
@@ -27,11 +27,26 @@ export async function sweepQueueIf(
   return result?.kind === "swept" ? result : null;
 }
 
-/** @internal `whileDelayed` is the key of a job, and adds the condition that the job is not due yet. */
-export type JobTransaction = Transaction<AnyTxnStep> & { readonly whileDelayed?: string };
+/** @internal */
+export type JobTransaction = Transaction<AnyTxnStep> & {
+  /** The key of a job. Adds the condition that the job is not due yet. */
+  readonly whileDelayed?: string;
+  /** If true, the keys that the transaction puts must exist, and keep their TTLs. */
+  readonly keepsExpiry?: true;
+};
 
-function encodeJobTransaction({ whileDelayed, ...transaction }: JobTransaction): TxnOperation {
-  const operation = encodeTransaction(transaction);
+const keepingExpiry = (step: TxnOperation): TxnOperation =>
+  step.kind === "put" ? { ...step, kind: "update", expiry: { kind: "keep" } } : step;
+
+function encodeJobTransaction({
+  whileDelayed,
+  keepsExpiry,
+  ...transaction
+}: JobTransaction): TxnOperation {
+  const encoded = encodeTransaction(transaction);
+  const operation = keepsExpiry
+    ? { ...encoded, success: encoded.success.map(keepingExpiry) }
+    : encoded;
   if (whileDelayed === undefined) return operation;
   const keys = encodeKey(whileDelayed);
   const isDelayed = { kind: "number", field: "delay", keys, relation: ">", operand: 0 } as const;
@@ -42,13 +57,14 @@ function encodeJobTransaction({ whileDelayed, ...transaction }: JobTransaction):
 export async function transactEach(
   calls: Requests,
   transactions: readonly JobTransaction[],
+  options: CallOptions = {},
 ): Promise<number> {
   if (transactions.length === 0) return 0;
   const operation = {
     ...encodeTransaction({ do: [] }),
     success: transactions.map(encodeJobTransaction),
   };
-  const { reply } = await withStack(calls.send(operation, {}));
+  const { reply } = await withStack(calls.send(operation, options));
   if (reply.kind !== "transacted") throw replyError(reply, operation);
   return reply.replies.filter((one) => one.kind === "transacted" && one.branch === "then").length;
 }

@@ -56,7 +56,7 @@ export type KeyCalls = {
   sweepQueue(step: SweepStep, options: CallOptions): Promise<SweptReply>;
   removalRequests(options: CallOptions): RemovalRequests;
   sweepQueueIf(conditions: readonly TxnCondition[], step: SweepStep): Promise<SweptReply | null>;
-  txnEach(transactions: readonly JobTransaction[]): Promise<number>;
+  txnEach(transactions: readonly JobTransaction[], options?: CallOptions): Promise<number>;
 };
 
 /** @internal */
@@ -73,5 +73,5 @@ export const keyCallsOf = (requests: Requests): KeyCalls => ({
   sweepQueue: (step, options) => sweepQueue(requests, step, options),
   removalRequests: (options) => removalRequests(requests, options),
   sweepQueueIf: (conditions, step) => sweepQueueIf(requests, conditions, step),
-  txnEach: (transactions) => transactEach(requests, transactions),
+  txnEach: (transactions, options) => transactEach(requests, transactions, options),
 });

@@ -92,7 +92,7 @@ const byName: Decisions = {
     `id name delayMs runAt priority attempts coalesce restartDelay keepIdMs keepFailedMs
     failedWith stack defaults cron everyMs timeZone overlap merge ${queueLimits}
     concurrency backoffMs backoffFor maxCrashes isolateAfterCrashes runTimeoutMs abortGraceMs
-    keepFailedCount prefetch`,
+    keepFailedCount keepCompletedCount prefetch`,
     "accepted",
   ),
   ...each(

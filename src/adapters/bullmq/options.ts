@@ -138,11 +138,16 @@ export function translateOptions(
     keepFailedMs === undefined
       ? "the worker's `keepFailedMs`, by default forever"
       : `${keepFailedMs} ms (\`keepFailedMs\`)`;
+  // Without an age, only the worker's count would bound the jobs, and we cannot see whether it has one.
+  const ageText =
+    completed.ms === undefined
+      ? `Completed jobs are also deleted after ${idText}, unless producers pass a longer \`keepIdMs\``
+      : `For its age, producers need \`keepIdMs: ${completed.ms}\``;
   const notes = [
     options["removeOnComplete"] === undefined &&
       `Without \`removeOnComplete\`, completed jobs are now kept for ${idText}`,
     completed.count !== undefined &&
-      `\`removeOnComplete\` by count (${completed.count}) has no equivalent. Completed jobs are kept for ${idText}`,
+      `\`removeOnComplete\` by count (${completed.count}) is not moved, so pass \`keepCompletedCount: ${completed.count}\` to \`work\`. ${ageText}`,
     isEndless && `A schedule cannot keep its completed jobs forever. They are kept for ${idText}`,
     failed.count !== undefined &&
       `\`removeOnFail\` by count (${failed.count}) is not moved, so pass \`keepFailedCount: ${failed.count}\` to \`work\`. Otherwise, failed jobs are kept for ${failedText}`,

@@ -36,7 +36,7 @@ type Outcome = {
 
 const texts = {
   worker:
-    "The options of BullMQ's workers are not stored in Redis. Before the move, pass a worker's `limiter` to `setLimits` as `rate: { jobs: max, windowMs: duration }`, and its `concurrency` to `work`. Its `removeOnComplete` and `removeOnFail` become `keepIdMs` and `keepFailedMs` in the queue's `defaults`: 0 for `true`, and `age * 1000` for an age. Pass a count of failed jobs to `work` as `keepFailedCount`; a count of completed jobs has no equivalent",
+    "The options of BullMQ's workers are not stored in Redis. Before the move, pass a worker's `limiter` to `setLimits` as `rate: { jobs: max, windowMs: duration }`, and its `concurrency` to `work`. Its `removeOnComplete` and `removeOnFail` become `keepIdMs` and `keepFailedMs` in the queue's `defaults`: 0 for `true`, and `age * 1000` for an age. Pass their counts to `work` as `keepCompletedCount` and `keepFailedCount`",
   backoff:
     "The preview sees only the backoffs of the unfinished and failed jobs, and the `defaultJobOptions` of the queue that you pass",
   limits:

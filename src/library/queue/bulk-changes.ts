@@ -11,6 +11,7 @@ import { type CallOptions, callOptions } from "../calls.ts";
 import { encodeKey } from "../entry.ts";
 import { BoatError } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";
+import { discardCompletedJob } from "./completed-jobs.ts";
 import { sweepUntil } from "./exact-times.ts";
 import { resolveFailedJob } from "./failed-jobs.ts";
 import {
@@ -57,7 +58,7 @@ export async function changeJobs(
 }
 
 /**
- * @internal Implements `retry` and `discard`. `target` is either the ID of one failed job or a job
+ * @internal Implements `retry` and `discard`. `target` is either the ID of one job or a job
  * selector. Returns the number of jobs changed.
  */
 export async function resolveJobs(
@@ -70,6 +71,8 @@ export async function resolveJobs(
   const { limits } = checkBulkOptions(options, call);
   checkJobId(keys, target, call);
   const entry = await root.get(keys.failed + target, limits);
+  if (entry === null && call === "discard")
+    return Number(await discardCompletedJob(root, keys, { id: target }, limits));
   const action = call === "retry" ? "retry" : "delete";
   return Number(entry !== null && (await resolveFailedJob(root, keys, { action, entry }, limits)));
 }

@@ -9,7 +9,7 @@ const debouncing =
 const backoff =
   "the `backoffMs` or `backoffFor` option of `work`: `backoffMs: delay` for an exponential backoff, and `backoffMs: () => delay` for a fixed one or a plain number";
 const removeOnComplete =
-  "the `keepIdMs` option of `add`, which is a duration: 0 for `true`, and `age * 1000` for an age. A count has no equivalent";
+  "the `keepIdMs` option of `add`, which is a duration: 0 for `true`, and `age * 1000` for an age. For a count, also pass `keepCompletedCount` to `work`";
 const removeOnFail =
   "the `keepFailedCount` option of `work` for a count, `keepFailedMs: 0` for `true`, and `keepFailedMs: age * 1000` for an age";
 

@@ -71,6 +71,8 @@ export type JobInfo<Data = unknown, Result = unknown> = {
   readonly group?: string;
   /** The number of failed attempts. */
   readonly attempts: number;
+  /** The job's own `attempts` option. Absent if the worker's setting applies. */
+  readonly maxAttempts?: number;
   /**
    * The number of times a worker died or lost its lease while holding the job. Absent if that never
    * happened, or if the job has finished.
@@ -154,6 +156,7 @@ export function describeJob(
     priority,
     group: record.group,
     attempts: failures,
+    maxAttempts: Number(record.attempts) || undefined,
     crashes: record.expiries || undefined,
     interruptions: Number(record.interruptions) || undefined,
     snoozes: snoozesOf(record) || undefined,

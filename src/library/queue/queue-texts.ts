@@ -175,7 +175,7 @@ export function describeConfirmed(
       ? formatJobCount(changed)
       : `${changed.toLocaleString("en")} of ${formatJobCount(asked)}`;
   if (spared === 0) return `${jobs} ${done}`;
-  return `${jobs} ${done}; left alone ${formatJobCount(spared)} that arrived or changed after the question`;
+  return `${jobs} ${done}; left alone ${formatJobCount(spared)} that may have arrived or changed after the question`;
 }
 
 /** @internal */

@@ -149,9 +149,9 @@ export class Queue<Data = unknown, Result = unknown> {
   /**
    * Returns all jobs in one state, or one page of them if you pass `limit`.
    *
-   * Waiting jobs are sorted by priority and then by group. The jobs may start in a different order,
-   * because groups are served round-robin. Delayed jobs are listed soonest first. Failed and
-   * completed jobs are listed most recent first.
+   * Waiting jobs are sorted by priority, group and due time. The jobs may start in a different order,
+   * because groups are served round-robin. Delayed jobs are listed soonest first. Failed jobs,
+   * and completed jobs with the same `keepIdMs`, are listed most recent first.
    */
   list(options: JobListOptions): Promise<JobList<Data, Result>> {
     const host = this.#host.inOneStore({});
@@ -288,9 +288,8 @@ export class Queue<Data = unknown, Result = unknown> {
   }
 
   /**
-   * Returns an overview of the queue: the job counts (including completed jobs), whether the queue
-   * is paused, the limits, and how long the oldest job has been waiting. If jobs are blocked, the
-   * overview also gives the reason.
+   * Returns the job counts (including completed jobs), the pause, the limits, how long the oldest job
+   * has been waiting, and why jobs are blocked.
    */
   summary(options: CallOptions = {}): Promise<QueueSummary> {
     return summarizeQueue(this.#host, this.#keys, options);
@@ -333,8 +332,8 @@ export class Queue<Data = unknown, Result = unknown> {
   }
 
   /**
-   * Deletes one failed job, or all failed or completed jobs that match a selector. Their IDs can be
-   * reused afterwards. Returns the number of jobs deleted.
+   * Deletes one failed or completed job, or all that match a selector. Their IDs can be reused
+   * afterwards. Returns the number of jobs deleted.
    */
   discard(
     id: string | JobSelector<"failed" | "completed">,

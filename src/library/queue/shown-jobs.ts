@@ -1,4 +1,5 @@
 /** Changes a single job only if it is still as the web UI showed it. */
+import { discardCompletedJob } from "./completed-jobs.ts";
 import { transactOnJobs } from "./exact-times.ts";
 import { resolveFailedJob } from "./failed-jobs.ts";
 import {
@@ -60,17 +61,21 @@ export const startShownJob = (
   shown: JobInfo,
 ): Promise<boolean> => rescheduleJob(calls, keys, shown.id, { delayMs: 0 }, isAsShown(keys, shown));
 
-/** @internal Retries or discards a failed job. */
+/** @internal Retries a failed job, or discards a failed or completed one. */
 export async function resolveShownJob(
   { root }: QueueCalls,
   keys: QueueKeys,
   { call, shown }: { readonly call: "retry" | "discard"; readonly shown: JobInfo },
 ): Promise<boolean> {
+  const hasSameEnd = (job: StoredJob): boolean =>
+    describeJob(keys, job, null).times.finishedAt === shown.times.finishedAt;
+  // The store can drop a completed job's data at any time, so the data is not compared.
+  if (call === "discard" && shown.state === "completed")
+    return await discardCompletedJob(root, keys, { id: shown.id, isMeant: hasSameEnd }, {});
   const entry = await root.get(keys.failed + shown.id);
   if (entry === null) return false;
   const stored = failedJob(keys, entry);
-  const { finishedAt } = describeJob(keys, stored, null).times;
-  if (!isRecordOf(shown, stored.record) || finishedAt !== shown.times.finishedAt) return false;
+  if (!isRecordOf(shown, stored.record) || !hasSameEnd(stored)) return false;
   const action = call === "retry" ? "retry" : "delete";
   return await resolveFailedJob(root, keys, { action, entry }, {});
 }

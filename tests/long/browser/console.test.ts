@@ -557,6 +557,20 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     expect(await queue.failed()).toMatchObject([{ id: "c" }]);
   });
 
+  test("an operator can discard one completed job", async () => {
+    const queue = boat.queue("history");
+    await using _worker = await queue.work(() => "sent");
+    await queue.add({}, { id: "a", attempts: 7 });
+    await queue.result("a");
+    await show("#view=queues&queue=history&name=a");
+    await page.getByText("Attempt limit").waitFor();
+    await button(page, "Discard").click();
+    await page.getByText("This deletes the job and its result").waitFor();
+    await answer("Discard");
+    await page.getByText("1 job discarded.").waitFor();
+    expect(await queue.get("a")).toBeNull();
+  });
+
   test("the limits form keeps another client's limit, and asks before it replaces one", async () => {
     const queue = boat.queue("mail");
     const rate = { jobs: 5, windowMs: 1000 };

@@ -147,7 +147,9 @@ describe.skipIf(isSkipped).each(versions)(
         `BullMQ's global limits are copied: {"running":4}.`,
         'Without `removeOnComplete`, completed jobs are now kept for five minutes at most. Affected: 8 ("large", "a", "b").',
         containing('case "b": return 500 * 2 ** (job.attempt - 1);'),
-        containing("by count (9) has no equivalent. Completed jobs are kept for 60000 ms"),
+        containing(
+          "pass `keepCompletedCount: 9` to `work`. For its age, producers need `keepIdMs: 60000`",
+        ),
         containing(
           "`keepFailedCount: 5` to `work`. Otherwise, failed jobs are kept for the worker's",
         ),

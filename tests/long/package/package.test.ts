@@ -122,6 +122,8 @@ for (const [name, command] of runtimes) {
     expect(output).toContain('{"waiting":0,"delayed":1,"running":0,"failed":0}');
     expect(output).toContain("allowed: true 99 0");
     expect(output).toContain("red color");
+    expect(output).toContain("reloaded: true");
+    expect(output).toContain("held: true false");
   });
 }
 

@@ -66,6 +66,26 @@ test.alone("a compaction breaks a `pages` scan, unless the scan is `live`", asyn
     });
 });
 
+test("`keepCompletedCount` and `discard` delete completed jobs, and free their IDs", async (t) => {
+  t.newFeature("`keepCompletedCount`, `discard` for a completed job, and `maxAttempts`");
+  const queue = t.boat.queue("q");
+  await using _first = await queue.work(() => 1, { keepCompletedCount: 2 });
+  await using _second = await t.other.queue("q").work(() => 1, { keepCompletedCount: 2 });
+  for (const id of ["b", "d", "c", "a"]) {
+    await queue.add(0, { id, attempts: 4, keepIdMs: 3_600_000 });
+    await queue.result(id);
+  }
+  await t.within(3000, async () =>
+    expect(await queue.list({ state: "completed" })).toMatchObject([
+      { id: "a", maxAttempts: 4 },
+      { id: "c" },
+    ]),
+  );
+  expect(await queue.discard("a")).toBe(1);
+  const again = await queue.addMany(["a", "b", "c"].map((id) => ({ id, data: 0 })));
+  expect(again.map(({ added }) => added)).toEqual([true, true, false]);
+});
+
 test("workers with `keepFailedCount` discard the oldest failed jobs", async (t) => {
   const queue = t.boat.queue("q");
   const fail = () => Promise.reject(new Error("broken"));

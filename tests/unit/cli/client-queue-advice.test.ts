@@ -26,7 +26,7 @@ test("the commands give the true reason, and a next step that works", async () =
     ["jobs q faild", 2, /\sfailed\n/],
     ["retry q later", 1, /is delayed/],
     ["retry q other", 1, /job does not exist\n/],
-    ["discard q done", 1, /is completed.*queue failed q/s],
+    ["discard q later", 1, /no failed or completed job.*is delayed/s],
   ])
     expect(await run(line)).toMatchObject({ exit, stderr: expect.stringMatching(text) });
   for (const id of ["done", "large"]) {
@@ -34,4 +34,5 @@ test("the commands give the true reason, and a next step that works", async () =
     const [copy] = /add q .*--from.*/.exec(stderr);
     expect([exit, (await run(copy.replace("JSON", "1"))).exit]).toEqual([1, 0]);
   }
+  expect([(await run("discard q done")).exit, await queue.get("done")]).toEqual([0, null]);
 });

@@ -113,7 +113,7 @@ test.each(moments)(
     });
     expect([shown.length, stdout]).toEqual([
       1,
-      "ok  1 of 3 jobs cancelled; left alone 3 jobs that arrived or changed after the question\n",
+      "ok  1 of 3 jobs cancelled; left alone 3 jobs that may have arrived or changed after the question\n",
     ]);
     expect(await stateOf("covered")).toBeUndefined();
   },

@@ -1,37 +1,19 @@
 /**
- * Enforces a worker's `keepFailedCount` by discarding the queue's oldest failed jobs. The worker
- * polls the count, because failed jobs also come from other workers, `failedWith` and imports.
+ * Discards a queue's oldest failed jobs, for `keepFailedCount`. count-limit.ts decides when.
  */
 import { parseTimedName } from "../../../operations/queues/queue-keys.ts";
-import type { CallOptions } from "../../calls.ts";
-import { type Host, sleep } from "../../host/host.ts";
-import { Retries } from "../../host/retries.ts";
-import { atOneRevision } from "../../reads.ts";
 import { failureTimeOf, resolveFailedJob } from "../failed-jobs.ts";
 import { failureKey } from "../job-list.ts";
 import { failedJob } from "../job-lookup.ts";
-import { presentRevision, type QueueKeys } from "../jobs.ts";
-import { untilAnswered } from "./completions.ts";
+import { presentRevision } from "../jobs.ts";
+import type { LimitedQueue, RoundOutcome } from "./count-limit.ts";
 
-const intervalMs = 2000;
 /** A larger backlog takes several rounds. */
 const roundJobsMax = 100_000;
 const concurrentJobsMax = 250;
 
-type FailedLimitOptions = {
-  readonly jobsMax: number;
-  readonly signal: AbortSignal;
-  readonly onError: (error: unknown) => void;
-};
-
-type Store = {
-  readonly root: Host["root"];
-  readonly keys: QueueKeys;
-  readonly limits: CallOptions;
-};
-
 /** The queue at the revision `at`. */
-type Snapshot = Store & { readonly at: number };
+type Snapshot = LimitedQueue & { readonly at: number };
 
 type Failure = {
   readonly id: string;
@@ -40,46 +22,23 @@ type Failure = {
   readonly indexKey: string | null;
 };
 
-/** @internal Runs until `signal` is aborted. */
-export async function limitFailedJobs(
-  host: Host,
-  keys: QueueKeys,
-  { jobsMax, signal, onError }: FailedLimitOptions,
-): Promise<void> {
-  if (jobsMax === Number.POSITIVE_INFINITY) return;
-  const retries = new Retries(host.clock);
-  const limits = { ...untilAnswered, signal };
-  while (!signal.aborted) {
-    let delayMs = intervalMs;
-    try {
-      const store = { root: host.inOneStore({}).root, keys, limits };
-      await atOneRevision({}, () => discardExcess(store, jobsMax));
-      retries.onSuccess();
-    } catch (error) {
-      if (signal.aborted) return;
-      onError(error);
-      delayMs += retries.onFailure();
-    }
-    await sleep(host, delayMs, { signal });
-  }
-}
-
 /**
- * Counts and chooses the jobs at a single revision. Workers that do this concurrently therefore
- * choose the same jobs, and together never discard too many.
+ * @internal Counts and chooses the jobs at a single revision. Workers that do this concurrently
+ * therefore choose the same jobs, and together never discard too many.
  */
-async function discardExcess(store: Store, jobsMax: number): Promise<void> {
-  const { root, keys, limits } = store;
+export async function discardFailedExcess(queue: LimitedQueue): Promise<RoundOutcome> {
+  const { root, keys, limits, jobsMax } = queue;
   const at = await presentRevision(root, keys.failed, limits);
   const total = await root.count({ prefix: keys.failed }, { ...limits, at });
   const excess = Math.min(total - jobsMax, roundJobsMax);
-  if (excess <= 0) return;
-  const snapshot = { ...store, at };
+  if (excess <= 0) return "done";
+  const snapshot = { ...queue, at };
   const areAllIndexed = total === (await root.count({ prefix: keys.failure }, { ...limits, at }));
   const oldest = areAllIndexed
     ? await readIndex(snapshot, excess)
     : (await readAllFailures(snapshot)).slice(0, excess);
   await mapInParts(oldest, (failure) => discard(snapshot, failure));
+  return "done";
 }
 
 /** Returns the failures in the time index, oldest first. */

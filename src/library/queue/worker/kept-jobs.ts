@@ -45,6 +45,7 @@ export function encodeCompleted(
     name,
     addedAt,
     priority,
+    attempts: record.attempts,
     group,
     schedule,
     errors,

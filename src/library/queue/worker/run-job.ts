@@ -28,9 +28,9 @@ import type { Settings } from "./work-options.ts";
 /** The second argument of a job handler. */
 export type JobContext = {
   /**
-   * A signal that is aborted when the job is canceled or `runTimeoutMs` elapses. The signal is also
-   * aborted when this worker loses the job's lease or shuts down, because another worker may then
-   * claim the job.
+   * A signal that is aborted when the handler must stop. Its `reason` is a BoatError with the code
+   * "job-cancelled" if the job was canceled, or "job-timeout" after `runTimeoutMs`. The code is
+   * "job-lost" if this worker loses the job's lease or shuts down, so that the job will run again.
    */
   readonly signal: AbortSignal;
   /** A transaction whose writes are committed atomically with the job's completion. */
@@ -62,6 +62,8 @@ export type Runner = {
   readonly reports: Reports;
   readonly rates: Rates;
   readonly onKeptRecent: (valueBytes: number) => void;
+  /** Called for each completed job that stays in the queue. */
+  readonly onKept: () => void;
   /** Aborted when the worker has stopped, even if some of its handlers are still running. */
   readonly ended: AbortSignal;
 };
@@ -279,6 +281,7 @@ export class JobRun {
       });
       if (typeof outcome === "string") return outcome;
       if (record.isRecent && after.length > 1) this.#runner.onKeptRecent(value!.length);
+      if (isKept) this.#runner.onKept();
       this.#tx.jobs.onCommitted(outcome.slice(0, before.length + steps.length));
       return "completed";
     };

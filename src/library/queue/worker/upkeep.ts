@@ -16,6 +16,7 @@ import type { Host } from "../../host/host.ts";
 import { Retries } from "../../host/retries.ts";
 import { atOneRevision } from "../../reads.ts";
 import type { AnyTxnStep, Scheduled, TxnCondition } from "../../transaction.ts";
+import { deletionOf } from "../completed-jobs.ts";
 import { describeThrown } from "../job-errors.ts";
 import { countCompleted, idsOfNote, type QueueKeys, unlessFull } from "../jobs.ts";
 import { realignDelayedJobs } from "../moments.ts";
@@ -216,11 +217,9 @@ export class Upkeep {
       const steps: AnyTxnStep[] = [];
       while (next < notes.length && steps.length < deletedKeysMax) {
         const note = notes[next++]!;
-        conditions.push({ key: note.key, revision: note.revision });
-        steps.push(
-          { delete: note.key },
-          ...idsOfNote(keys, note).map((id) => ({ delete: keys.id + id })),
-        );
+        const deletion = deletionOf(keys, note, idsOfNote(keys, note));
+        conditions.push(...deletion.if);
+        steps.push(...deletion.do);
       }
       if (!(await this.#host.root.txn({ if: conditions, do: steps }, untilAnswered)).succeeded)
         return false;

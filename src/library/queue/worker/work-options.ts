@@ -58,6 +58,53 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
    */
   readonly backoffFor?: (job: Job<Data>, error: unknown) => number | undefined;
   /**
+   * The maximum milliseconds that a handler may run. After that, its signal is aborted and the
+   * attempt counts as failed. Default: no limit.
+   */
+  readonly runTimeoutMs?: number;
+  /**
+   * The number of completed jobs to keep. The worker deletes older ones and frees their IDs, even if
+   * their `keepIdMs` has not passed. If workers use different values, the lowest one applies.
+   * Default: no limit.
+   */
+  readonly keepCompletedCount?: number;
+  /**
+   * Like `keepCompletedCount`, for failed jobs. It overrides `keepFailedMs`. Default: no limit.
+   */
+  readonly keepFailedCount?: number;
+  /**
+   * Milliseconds after which a failed job is deleted. Pass 0 for the shortest time, which is 100 ms.
+   * A job's own `keepFailedMs` option takes precedence. Default: failed jobs are kept forever.
+   */
+  readonly keepFailedMs?: number;
+  /**
+   * Called with the error and the affected job whenever a handler throws or the job's transaction
+   * has a conflict. Also called without a job for errors in the worker itself. The worker keeps
+   * running in either case.
+   *
+   * By default, errors are emitted as process warnings. A handler error does not produce a warning
+   * if the job will be retried.
+   */
+  readonly onError?: (error: unknown, job?: Job<Data>) => void;
+  /** Called for each job that this worker completes, after the completion is committed. */
+  readonly onCompleted?: (job: Job<Data>, completion: JobCompletion<Result>) => void;
+  /**
+   * A rate limit on job starts, shared by all of the queue's workers that use the same `windowMs`.
+   * Jobs over the limit wait in the queue. Default: no limit.
+   */
+  readonly limit?: JobLimit;
+  /**
+   * The duration of a job's lease in milliseconds. The worker renews the lease automatically. If
+   * this process dies, the job is requeued once the lease expires. Default: 10000.
+   */
+  readonly ttlMs?: number;
+  /**
+   * How long a handler keeps its concurrency slot after its job is canceled or loses its lease, in
+   * milliseconds. After that, the worker starts the next job even if the handler is still running.
+   * Use `Infinity` to wait forever. Default: 30000.
+   */
+  readonly abortGraceMs?: number;
+  /**
    * The number of crashes after which a job fails. A job is charged with a crash whenever its
    * worker dies or loses the job's lease. Default: 10.
    *
@@ -73,53 +120,10 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
    */
   readonly isolateAfterCrashes?: number;
   /**
-   * The maximum milliseconds that a handler may run. After that, its signal is aborted and the
-   * attempt counts as failed. Default: no limit.
-   */
-  readonly runTimeoutMs?: number;
-  /**
-   * How long a handler keeps its concurrency slot after its job is canceled or loses its lease, in
-   * milliseconds. After that, the worker starts the next job even if the handler is still running.
-   * Use `Infinity` to wait forever. Default: 30000.
-   */
-  readonly abortGraceMs?: number;
-  /**
-   * A rate limit on job starts, shared by all of the queue's workers that use the same `windowMs`.
-   * Jobs over the limit wait in the queue. Default: no limit.
-   */
-  readonly limit?: JobLimit;
-  /**
-   * Milliseconds after which a failed job is deleted. Pass 0 for the shortest time, which is 100 ms.
-   * A job's own `keepFailedMs` option takes precedence. Default: failed jobs are kept forever.
-   */
-  readonly keepFailedMs?: number;
-  /**
-   * The number of failed jobs to keep in the queue. Every few seconds, the worker discards the
-   * oldest ones beyond this number, even if their `keepFailedMs` has not passed. If workers use
-   * different values, the lowest one applies. Default: no limit.
-   */
-  readonly keepFailedCount?: number;
-  /**
-   * The duration of a job's lease in milliseconds. The worker renews the lease automatically. If
-   * this process dies, the job is requeued once the lease expires. Default: 10000.
-   */
-  readonly ttlMs?: number;
-  /**
-   * The maximum number of jobs to prefetch. The worker only prefetches while jobs are short and no
-   * rate limit applies. Use 0 to disable prefetching. Default: 500.
+   * The maximum number of jobs to prefetch, or 0. The worker only prefetches while jobs are short and
+   * no rate limit applies. Default: 500. `keepCompletedCount` caps it at 50.
    */
   readonly prefetch?: number;
-  /**
-   * Called with the error and the affected job whenever a handler throws or the job's transaction
-   * has a conflict. Also called without a job for errors in the worker itself. The worker keeps
-   * running in either case.
-   *
-   * By default, errors are emitted as process warnings. A handler error does not produce a warning
-   * if the job will be retried.
-   */
-  readonly onError?: (error: unknown, job?: Job<Data>) => void;
-  /** Called for each job that this worker completes, after the completion is committed. */
-  readonly onCompleted?: (job: Job<Data>, completion: JobCompletion<Result>) => void;
 };
 
 type WithoutDefault = "backoffFor" | "limit" | "keepFailedMs" | "onError" | "onCompleted";
@@ -131,6 +135,9 @@ export type Settings = Required<Omit<WorkOptions, keyof CallOptions | WithoutDef
 
 /** @internal */
 export const backoffMsDefault = 1000;
+
+/** The jobs that a worker holds can all complete before it next enforces `keepCompletedCount`. */
+const countedPrefetchMax = 50;
 
 const workOptions: readonly (keyof Settings)[] = [
   "concurrency",
@@ -144,6 +151,7 @@ const workOptions: readonly (keyof Settings)[] = [
   "limit",
   "keepFailedMs",
   "keepFailedCount",
+  "keepCompletedCount",
   "ttlMs",
   "prefetch",
   "onError",
@@ -169,6 +177,7 @@ export function checkWorkOptions(options: WorkOptions): {
     limit,
     keepFailedMs,
     keepFailedCount = Number.POSITIVE_INFINITY,
+    keepCompletedCount = Number.POSITIVE_INFINITY,
     ttlMs = 10_000,
     prefetch = 500,
     onError,
@@ -186,13 +195,10 @@ export function checkWorkOptions(options: WorkOptions): {
     checkFields(limit, ["jobs", "windowMs"], call, "`limit`");
     checkCount(limit.jobs ?? 0, { call, name: "limit.jobs" }, 2 ** 32);
   }
-  checkValue(
-    keepFailedCount,
-    keepFailedCount === Number.POSITIVE_INFINITY ||
-      (Number.isInteger(keepFailedCount) && keepFailedCount >= 0),
-    "`keepFailedCount` must be an integer of at least 0",
-    call,
-  );
+  for (const [name, count] of Object.entries({ keepFailedCount, keepCompletedCount })) {
+    const isValid = count === Number.POSITIVE_INFINITY || (Number.isInteger(count) && count >= 0);
+    checkValue(count, isValid, `\`${name}\` must be an integer of at least 0`, call);
+  }
   if (prefetch !== 0) checkCount(prefetch, { call, name: "prefetch" }, 10_000);
   for (const [name, listener] of Object.entries({ backoffFor, onError, onCompleted })) {
     const isValid = listener === undefined || typeof listener === "function";
@@ -200,7 +206,8 @@ export function checkWorkOptions(options: WorkOptions): {
   }
   // A rate limit disables prefetching, because a prefetched job would count against the limit
   // before it actually starts.
-  const ahead = limit === undefined ? prefetch : 0;
+  const prefetchMax = Number.isFinite(keepCompletedCount) ? countedPrefetchMax : prefetch;
+  const ahead = limit === undefined ? Math.min(prefetch, prefetchMax) : 0;
   return {
     settings: {
       concurrency,
@@ -217,6 +224,7 @@ export function checkWorkOptions(options: WorkOptions): {
       },
       keepFailedMs: checkKeepFailed(keepFailedMs, call),
       keepFailedCount,
+      keepCompletedCount,
       ttlMs: checkTtl(ttlMs, { call, name: "ttlMs" })!,
       prefetch: ahead,
       onError,

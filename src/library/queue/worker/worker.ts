@@ -16,9 +16,11 @@ import { type CutJob, lastStepMs, type StopLimits } from "../../host/disposal.ts
 import { callAfter, callOnAbort, type Host, sleep } from "../../host/host.ts";
 import { Retries } from "../../host/retries.ts";
 import type { QueueKeys, Signal } from "../jobs.ts";
+import { CompletedExcess } from "./completed-limit.ts";
 import { Completions } from "./completions.ts";
+import { CountLimit, type DiscardExcess } from "./count-limit.ts";
 import { DueJobs } from "./due-jobs.ts";
-import { limitFailedJobs } from "./failed-limit.ts";
+import { discardFailedExcess } from "./failed-limit.ts";
 import { FullStore } from "./full-store.ts";
 import { IdleCheck } from "./idle-check.ts";
 import { Isolation } from "./isolation.ts";
@@ -91,6 +93,9 @@ export class Worker {
   readonly #due: DueJobs;
   readonly #upkeep: Upkeep;
   readonly #scheduler: Scheduler;
+  readonly #failedLimit: CountLimit;
+  readonly #completedLimit: CountLimit;
+  #completedExcess = new CompletedExcess();
   readonly #idleCheck: IdleCheck;
   readonly #isolation: Isolation<HeldJob>;
   readonly #takeRetries: Retries;
@@ -121,6 +126,12 @@ export class Worker {
       awaitLateJobs,
     });
     this.#scheduler = new Scheduler(host, keys, { signal, onError, onStalled: reports.onStalled });
+    const limitTo = (jobsMax: number, discardExcess: DiscardExcess): CountLimit =>
+      new CountLimit(host, keys, { jobsMax, discardExcess, signal, onError });
+    this.#failedLimit = limitTo(settings.keepFailedCount, discardFailedExcess);
+    this.#completedLimit = limitTo(settings.keepCompletedCount, (queue) =>
+      this.#completedExcess.discard(queue),
+    );
     this.#idleCheck = new IdleCheck(host, {
       keys,
       signal,
@@ -150,6 +161,7 @@ export class Worker {
       completions: new Completions(host.boat, this.#keys, { keepsOrder }),
       rates: new Rates(host, this.#keys, this.#settings.limit),
       onKeptRecent: (bytes) => this.#upkeep.onKeptRecent(bytes),
+      onKept: () => this.#completedLimit.onJobKept(),
       ended: this.#ended.signal,
     };
   }
@@ -190,15 +202,13 @@ export class Worker {
     const stopListening = host.onStoreReplaced(() => {
       this.#dispatch({ kind: "store-replaced" });
       this.#scheduler.wake();
+      this.#completedExcess = new CompletedExcess();
     });
     this.#taking = this.#takeJobs();
     void this.#upkeep.run();
     void this.#scheduler.run();
-    void limitFailedJobs(host, this.#keys, {
-      jobsMax: this.#settings.keepFailedCount,
-      signal: this.#stopping.signal,
-      onError: this.#runner.reports.onError,
-    });
+    void this.#failedLimit.run();
+    void this.#completedLimit.run();
     const stopFollowingTime = host.onTimeSkipped(() => this.#onTimeSkipped());
     // Keep watching for the queue's signals until the worker has fully stopped, because its jobs
     // can still be canceled during shutdown.
@@ -312,6 +322,7 @@ export class Worker {
   #end(): void {
     this.#ended.abort();
     this.#longLeases.clear();
+    this.#completedExcess = new CompletedExcess();
     this.#host.workers.running.delete(this);
   }
 
@@ -414,6 +425,11 @@ export class Worker {
       let count = jobsToTake(this.#state);
       const { dueAt } = this.#due;
       if (count > 0 && dueAt <= host.clock.now()) {
+        const caughtUp = this.#completedLimit.whenCaughtUp();
+        if (caughtUp !== null) {
+          await host.wait(caughtUp);
+          continue;
+        }
         if (host.window.hasBacklog) {
           await whenPlaced(host, this.#stopping.signal);
           count = jobsToTake(this.#state);

@@ -195,7 +195,10 @@ function useJobActions(queue: string) {
   const resolve = async (call: "retry" | "discard", job: JobInfo): Promise<void> => {
     const question = {
       title: titleOf("Discard", job.id),
-      text: "This deletes the job's data, and it will not be retried.",
+      text:
+        job.state === "completed"
+          ? "This deletes the job and its result, and frees its ID."
+          : "This deletes the job's data, and it will not be retried.",
       action: "Discard",
     };
     if (call === "discard" && !(await askForConfirmation(question))) return;
@@ -220,13 +223,14 @@ function useJobActions(queue: string) {
   const actionsFor = (job: JobInfo): readonly Action[] => {
     const { id, state, data } = job;
     const copy = { label: "Copy", perform: () => openForm("copy", id) };
-    if (state === "completed") return data === undefined ? [] : [copy];
+    const discard = { label: "Discard", perform: () => resolve("discard", job) };
+    if (state === "completed") return data === undefined ? [discard] : [copy, discard];
     if (state === "failed")
       return [
         { label: "Retry", perform: () => resolve("retry", job) },
         { label: "Edit and retry", perform: () => openForm("correction", id) },
         copy,
-        { label: "Discard", perform: () => resolve("discard", job) },
+        discard,
       ];
     return [
       ...(state === "delayed" ? [{ label: "Run now", perform: () => start(job) }] : []),

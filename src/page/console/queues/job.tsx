@@ -147,6 +147,7 @@ export function JobFacts({ job }: { readonly job: JobInfo }) {
     Group: group && <Name name={toKey(group)} />,
     "Coalescing key": job.coalesce && <Name name={toKey(job.coalesce)} />,
     "Failed attempts": wasRetried ? `${attempts} since it was last retried by hand` : `${attempts}`,
+    "Attempt limit": job.maxAttempts,
     Crashes: job.crashes,
     Interruptions: job.interruptions,
     Snoozes: job.snoozes,

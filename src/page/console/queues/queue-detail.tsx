@@ -89,7 +89,7 @@ export function QueueDetail({ name }: { readonly name: string }) {
         onProgress: (count) => report(`${formatCount(count, "job")} deleted so far …`),
       });
       if (result.isRemoved) return `Removed the queue and ${formatCount(result.changed, "job")}.`;
-      const kept = "The queue was not removed, because it changed after the question.";
+      const kept = "The queue was not removed, because it may have changed after the question.";
       report(`${kept} ${describeConfirmed(result, "deleted")}.`, { isError: true });
       return null;
     });

@@ -401,15 +401,17 @@ class Draw {
 
   #work(): Step {
     const minusOne = (["constant", "passed"] as const)[(this.#lastNumber + 2) % 6];
-    return {
+    const step = {
       kind: "work",
       worker: this.#random.below(3),
       concurrency: this.#pick(1, 1, 2, 4),
       attempts: 2,
       backoffMs: this.#pick(1500, 4000),
       ...(minusOne !== undefined && { minusOne }),
-      ...this.#maybe("quick handlers", () => ({ isQuick: true })),
-      ...this.#maybe("released worker", () => ({ isReleased: true })),
-    };
+      ...this.#maybe("quick handlers", () => ({ isQuick: true as const })),
+      ...this.#maybe("released worker", () => ({ isReleased: true as const })),
+    } as const;
+    if ("isReleased" in step || !this.#subset.has("keepCompletedCount")) return step;
+    return { ...step, keepCompletedCount: this.#pick(0, 1, 1, 2) };
   }
 }

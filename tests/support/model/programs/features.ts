@@ -65,6 +65,7 @@ const patterns = {
   bytesPerGroup: /"bytesPerGroup"/,
   snooze: /"snoozeMs"/,
   "timed pause": /"forMs"/,
+  keepCompletedCount: /"keepCompletedCount"/,
   "released worker": /"isReleased"/,
 } as const;
 
@@ -75,7 +76,12 @@ export const features = Object.keys(patterns) as Feature[];
 /** The features of programs that only use the library in this checkout. */
 export const ownFeatures = features.filter((feature) => feature !== "released worker");
 
-const unreleased: readonly Feature[] = ["bytesPerGroup", "snooze", "timed pause"];
+const unreleased: readonly Feature[] = [
+  "bytesPerGroup",
+  "snooze",
+  "timed pause",
+  "keepCompletedCount",
+];
 
 /** The features of programs that also run against the latest release. */
 export const releasedFeatures = ownFeatures.filter((feature) => !unreleased.includes(feature));

@@ -11,7 +11,7 @@ import { checkOverlap, isAdrift, isDue, onSeen } from "../reference/schedules.ts
 import { replyMs } from "../reference/starts.ts";
 import { type Bytes, namespace, newState, type State, unlimited } from "../reference/state.ts";
 import { type Deadline, mayHavePassed, pass } from "../reference/time.ts";
-import { onEvents, onForgotten, onReleased } from "../reference/workers.ts";
+import { lowestCountOf, onEvents, onForgotten, onReleased } from "../reference/workers.ts";
 import { leaderStore } from "./ballast.ts";
 import { type Crew, leaseMs } from "./crew.ts";
 import { queueOf } from "./library.ts";
@@ -191,12 +191,14 @@ export class Follower {
     const released = missing(jobsIn(queue, "ending", "abandoned"), "running");
     if (released.length > 0) state.room = spanning(state.room, this.measureRoom());
     for (const job of released) onReleased(state, job);
+    const hasExcess = jobsIn(queue, "completed").length > lowestCountOf(state.workers.values());
     const doubtful = jobsIn(queue, "completed").filter(
       (job) =>
+        hasExcess ||
         (job.mayBeBare && released.includes(job)) ||
         (state.workers.size > 0 && mayHavePassed(state.clock, job.keptUntil!)),
     );
-    for (const job of missing(doubtful, "completed")) onForgotten(state, job);
+    onForgotten(state, missing(doubtful, "completed"));
   }
 
   #checkWaiters(): Duty[] {

@@ -5,7 +5,7 @@ import type { Program } from "./program.ts";
 const optionalFields = new Set(
   `quotaBytes limit expiry isMoment only bytes ttlMs delay priority attempts keepIdMs keepFailedMs group
   throws writes resultBytes next isCron overlap isQuick meanwhile times running runningPerGroup rate
-  bytesPerGroup snoozeMs forMs isReleased`.split(/\s+/),
+  bytesPerGroup snoozeMs forMs isReleased keepCompletedCount`.split(/\s+/),
 );
 
 /**

@@ -112,7 +112,7 @@ export type QueueCall =
   | Cancel
   | ScheduleCall
   | { readonly kind: "reschedule"; readonly id: string; readonly delay: When }
-  /** Applies to all failed jobs if `id` is omitted. */
+  /** Applies to all failed jobs if `id` is omitted. With an ID, `discard` also deletes a completed job. */
   | { readonly kind: "retry" | "discard"; readonly id?: string }
   | { readonly kind: "getJob"; readonly id: string }
   | { readonly kind: "listJobs"; readonly state: ShownState; readonly group?: string }
@@ -156,6 +156,7 @@ export type WorkerOptions = {
    */
   readonly minusOne?: "constant" | "passed";
   readonly limit?: JobLimit;
+  readonly keepCompletedCount?: number;
   /**
    * If set, handlers return immediately. Otherwise they wait until the program tells them to
    * finish.

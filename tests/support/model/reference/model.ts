@@ -24,7 +24,7 @@ import { callSchedules, isAdrift, isDue } from "./schedules.ts";
 import { limitReached, readyJobs } from "./starts.ts";
 import { type Bytes, hasAmpleRoom, namespace, type State, type Store } from "./state.ts";
 import { at, type Clock, type Deadline, followMoments, mayHavePassed } from "./time.ts";
-import { abandon, isLost, revoke, roomOf, situationOf } from "./workers.ts";
+import { abandon, isLost, lowestCountOf, revoke, roomOf, situationOf } from "./workers.ts";
 
 /** Placeholder for the reply to a call whose process died before receiving it. */
 export const unseen = Symbol("unseen");
@@ -300,6 +300,8 @@ export function dutiesOf(state: State, leaseMs: number): Duty[] {
   for (const { id } of jobsIn(queue, "abandoned")) owe(`job ${id} does not return`, 2 * leaseMs);
   for (const { id, keptUntil } of jobsIn(queue, "completed"))
     if (mayHavePassed(clock, keptUntil!)) owe(`job ${id} is kept too long`, 2 * leaseMs);
+  if (jobsIn(queue, "completed").length > lowestCountOf(awake.map(([, worker]) => worker)))
+    owe("too many completed jobs are kept", 2000 + 2 * reactionMs);
   for (const [name, schedule] of store.schedules) {
     const needsTick = isDue(schedule, clock) || isAdrift(schedule, clock);
     if (needsTick)

@@ -63,6 +63,9 @@ export type Job = {
    * Whether the job may lack its data and result, which a full store drops when the job finishes.
    */
   mayBeBare: boolean;
+  mayLackLimit?: boolean;
+  /** Bounds on the real time at which the job completed. */
+  completion?: { readonly from: number; readonly to: number };
 };
 
 export type Queue = {
@@ -220,6 +223,8 @@ export function callQueue(queue: Queue, clock: Clock, call: JobCall): unknown {
     }
     case "retry":
     case "discard": {
+      if (call.kind === "discard" && jobs.get(call.id ?? "")?.state === "completed")
+        return Number(jobs.delete(call.id!));
       const failed = shown("failed").filter(({ id }) => id === (call.id ?? id));
       for (const job of failed) change(queue, clock, job, call.kind);
       return failed.length;
@@ -320,6 +325,8 @@ function describe(job: Job, clock: Clock): unknown {
     priority: priorityOf(job),
     group: job.rules.group,
     attempts: failures,
+    // The last release does not keep the limit in a completed job.
+    maxAttempts: job.mayLackLimit ? oneOf(job.rules.attempts, undefined) : job.rules.attempts,
     interruptions: new Any(
       `${least} to ${most}`,
       (count = 0 as never) => count >= least && count <= most,

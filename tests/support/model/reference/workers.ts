@@ -134,6 +134,7 @@ export function onReleased(state: State, job: Job): void {
     job.due = after(clock, snoozeMs, at);
     return;
   }
+  job.mayLackLimit = options.isReleased === true;
   if (!throwsIn(job.failures + 1, data)) return complete(state, job, at);
   job.failures += 1;
   job.errors += 1;
@@ -159,6 +160,7 @@ function complete(state: State, job: Job, endedAt: number): void {
   const { keys, queue } = state.store;
   const { keepIdMs = keepIdMsDefault } = job.rules;
   job.state = "completed";
+  job.completion = { from: endedAt, to: clock.real };
   job.interruptions = { least: 0, most: 0 };
   job.keptUntil = after(clock, keepIdMs, endedAt);
   job.mayBeBare = !hasAmpleRoom(state);
@@ -172,11 +174,26 @@ function complete(state: State, job: Job, endedAt: number): void {
 }
 
 /**
- * Handles the disappearance of a completed job, checking that it was not deleted early. A full
+ * Handles the disappearance of completed jobs, checking that none was deleted early. A full
  * store does not have to keep completed jobs at all.
  */
-export function onForgotten({ store, clock }: State, job: Job): void {
-  const mayGo = job.mayBeBare || mayHavePassed(clock, job.keptUntil!);
-  demand(mayGo, "results", `the completed job ${job.id} is deleted early`);
-  store.queue.jobs.delete(job.id);
+export function onForgotten(state: State, gone: readonly Job[]): void {
+  const { store, clock } = state;
+  const completed = jobsIn(store.queue, "completed", "ending");
+  for (const job of gone) {
+    const isExcess =
+      completed.filter((other) => mayBeNewer(other, job)).length >=
+      lowestCountOf(state.workers.values());
+    const mayGo = job.mayBeBare || mayHavePassed(clock, job.keptUntil!) || isExcess;
+    demand(mayGo, "results", `the completed job ${job.id} is deleted early`);
+    store.queue.jobs.delete(job.id);
+  }
 }
+
+/** Returns the `keepCompletedCount` that applies while these workers run. */
+export const lowestCountOf = (workers: Iterable<{ readonly options: WorkerOptions }>): number =>
+  Math.min(...Array.from(workers, ({ options }) => options.keepCompletedCount ?? Infinity));
+
+/** A job completes between the return of its handler and the time at which the model notices it. */
+const mayBeNewer = (other: Job, job: Job): boolean =>
+  other !== job && (other.state === "ending" || other.completion!.to >= job.completion!.from);

@@ -113,3 +113,36 @@ test("the recipe for snoozing holds back a customer's jobs, and uses no attempts
     },
   );
 });
+
+test("the admin page shows the newest jobs and the total, at a cost that does not grow", async () => {
+  const code = (await examplesIn("guides/jobs.md")).find((one) => one.includes("const shop = "));
+  const body = new Bun.Transpiler({ loader: "ts" }).transformSync(code);
+  let page = [];
+  const show = () =>
+    AsyncFunction("boat", "console", body)(t.boat, { log: (...all) => (page = all) });
+  const shop = t.boat.queue("shop");
+  const worker = await shop.work(() => undefined, { concurrency: 50 });
+  const costs = [];
+  for (const count of [20, 200]) {
+    await shop.addMany(times(count, () => ({ data: "old", keepIdMs: 3_600_000 })));
+    await t.cluster.advance("1s");
+    costs.push((await requestsOf(show)).length);
+  }
+  expect(costs[1]).toBe(costs[0]);
+  await worker.stop();
+  await shop.add("failed", { failedWith: new Error("broken") });
+  await t.cluster.advance(10);
+  await shop.add("waiting");
+  await show();
+  const data = ["waiting", "failed", ...times(8, () => "old")];
+  expect([page[0].map((job) => job.data), page[1]]).toEqual([data, 222]);
+});
+
+test("with `timeoutMs: Infinity`, `add` waits through an outage", async () => {
+  const queue = t.boat.queue("q");
+  t.cluster.partition([t.boat], [1]);
+  const adds = Promise.allSettled([queue.add(1), queue.add(2, { timeoutMs: Infinity })]);
+  await t.cluster.advance("90s");
+  t.cluster.heal();
+  expect((await adds).map(({ status }) => status)).toEqual(["rejected", "fulfilled"]);
+});

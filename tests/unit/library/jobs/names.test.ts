@@ -150,7 +150,10 @@ test.each([
     (queue) => queue.add(0, { removeOnFail: 500 }),
   ],
   ["`keepFailedMs: age * 1000`", (queue) => queue.work(fail, { removeOnFail: { age: 600 } })],
-  ["A count has no equivalent", (queue) => queue.work(fail, { removeOnComplete: { count: 500 } })],
+  [
+    "also pass `keepCompletedCount` to `work`",
+    (queue) => queue.work(fail, { removeOnComplete: { count: 500 } }),
+  ],
   ["`maxCrashes: maxStalledCount + 1`", (queue) => queue.work(fail, { maxStalledCount: 1 })],
   ["`backoffMs: () => delay` for a fixed one", (queue) => queue.work(fail, { backoff: 500 })],
   ["`toString` is unknown; the options must be", (queue) => queue.add(0, { toString: 1 })],

@@ -29,7 +29,7 @@ const limits = "signal, timeoutMs";
 const rules = "priority, group, attempts, keepIdMs, keepFailedMs";
 const ofJob = `id, name, coalesce, restartDelay, delayMs, runAt, ${rules}`;
 const ofWorker =
-  "concurrency, attempts, backoffMs, backoffFor, maxCrashes, isolateAfterCrashes, runTimeoutMs, abortGraceMs, limit, keepFailedMs, keepFailedCount, ttlMs, prefetch, onError, onCompleted";
+  "concurrency, attempts, backoffMs, backoffFor, maxCrashes, isolateAfterCrashes, runTimeoutMs, abortGraceMs, limit, keepFailedMs, keepFailedCount, keepCompletedCount, ttlMs, prefetch, onError, onCompleted";
 const ttlRule = "must be a duration in milliseconds from 100ms to 2500000h, not 99";
 const work = (options) => q.work(() => undefined, options);
 const inTx = (use) => boat.transact(use);
@@ -343,6 +343,7 @@ test("worker options have the expected defaults, and setting `limit` disables pr
     runTimeoutMs: Number.POSITIVE_INFINITY,
     abortGraceMs: 30_000,
     keepFailedCount: Number.POSITIVE_INFINITY,
+    keepCompletedCount: Number.POSITIVE_INFINITY,
     ttlMs: 10_000,
     prefetch: 500,
   };

@@ -19,7 +19,8 @@ const completed = (fields, result?, storedBytes = 20_000) =>
 
 test("a completed job retains the fields that `get` returns, with size limits on its data and result", () => {
   const shown = { addedAt: 1, priority: 2, group: "g", schedule: "s", errors: [], progress: 3 };
-  expect(completed({ ...shown, attempts: 4 })).toEqual({ ...record, ...shown, expiries: 0, end });
+  const retained = { ...record, ...shown, attempts: 4, expiries: 0, end };
+  expect(completed({ ...shown, attempts: 4, keepFailedMs: 500 })).toEqual(retained);
   expect(completed({ data: "é".repeat(8191) }).data).toHaveLength(8191);
   expect(completed({ data: `${"é".repeat(8191)}a` }).data).toBeUndefined();
   for (const result of [null, false, 0, { a: [1] }])

@@ -64,6 +64,7 @@ async function run(
     handler: (_, context) => handler(context, taken),
     completions: new Completions(s.root, keys, { keepsOrder: true }),
     reports: new Reports(host, keys, settings),
+    onKept() {},
     onKeptRecent: (bytes) => keptBytes.push(bytes),
   };
   s.replies.list = () => page();

@@ -156,6 +156,7 @@ export function formatJob(job: JobInfo, revision?: number): string {
     group: job.group,
     "coalescing key": job.coalesce,
     "failed attempts": attempts,
+    "attempt limit": job.maxAttempts,
     crashes: job.crashes,
     interruptions: job.interruptions,
     snoozes: job.snoozes,
