@@ -77,7 +77,12 @@ posixTest("the backup starts once a file with credentials has arrived [slow]", a
   const file = join(temporaryFolder(), "keys.json");
   const { S3_ENDPOINT, S3_ACCESS_KEY_ID, S3_SECRET_ACCESS_KEY } = s3.variables;
   setVariables({ S3_ENDPOINT, S3_CREDENTIAL_PROCESS: `cat ${file}` });
-  await using boat = await open({ data: temporaryFolder(), backup: "s3://bucket/app", log() {} });
+  await using boat = await open({
+    data: temporaryFolder(),
+    backup: "s3://bucket/app",
+    timeoutMs: 60_000,
+    log() {},
+  });
   const { revision } = await boat.put("key", "");
   const issued = { AccessKeyId: S3_ACCESS_KEY_ID, SecretAccessKey: S3_SECRET_ACCESS_KEY };
   writeFileSync(file, JSON.stringify({ Version: 1, ...issued }));

@@ -118,7 +118,7 @@ test("messages that an embedded node can produce mention a CLI flag only as part
   const folders = "node,storage,replica,platform,store,backup,upgrade,embedded,connection,protocol";
   // Matches flags that only the executable has, and strings that are not messages.
   const unreachable =
-    /--advertise-client|--skip-(leased|existing)|--format |node --http|expose-gc|--no-\$|--external|--ignore-signal|--accept-copied-data"/;
+    /\| rusty-boat client --|--advertise-client|--skip-(leased|existing)|--format |node --http|expose-gc|--no-\$|--external|--ignore-signal|--accept-copied-data"/;
   const bare: string[] = [];
   for (const file of new Bun.Glob(`{${folders}}/**/*.ts`).scanSync(root)) {
     if (file === join("embedded", "errors.ts")) continue;

@@ -6,7 +6,7 @@ import { formatMetrics } from "../../../src/diagnostics/metrics.ts";
 import { healthResponse } from "../../../src/gateway/health.ts";
 import { activity } from "../protocol/samples.ts";
 
-const status = `(node 1 (role leader) (term 3) (leader 1) (commit 7) (log (first 1) (last 9)) (applied 7)
+const status = `(node 1 (role leader) (level 10) (term 3) (leader 1) (commit 7) (log (first 1) (last 9)) (applied 7)
   (followers (2 (match 8)) (3 (match 4))) (store (revision 5) (keys 4)) (waiting (writes 2))
   (counters (dropped-malformed 6) (leader-changes 2)))`;
 
