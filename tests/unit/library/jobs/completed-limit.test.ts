@@ -48,6 +48,13 @@ test("jobs are deleted in the order of their completion, whatever their `keepIdM
   expect(await bookkeeping()).toEqual([]);
 });
 
+test("one round deletes the oldest jobs even if their keys are far apart", async () => {
+  await complete([...named("a"), ...named("b", 9 * hourMs), ...named("cde")]);
+  await work(3);
+  await t.cluster.advance(500);
+  expect(await kept()).toBe("cde");
+});
+
 test("a worker follows jobs that come and go after its first scan", async () => {
   await complete(named("abcde"));
   await work(4);
