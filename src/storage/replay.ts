@@ -1,6 +1,6 @@
 /**
  * Applies a journal's committed entries while the journal is being opened, so that the replica's
- * first turn stays short. The log after a snapshot can be as large as the state itself, so replay
+ * first turn stays short. The log after a snapshot can be larger than the state itself, so replay
  * never holds the whole log in memory.
  */
 import { assert } from "../base/assert.ts";

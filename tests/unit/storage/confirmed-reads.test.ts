@@ -103,8 +103,9 @@ test.each(misreadStyles)(
   (style) => {
     const { disk } = usedJournal();
     const before = toHex(disk.read(file, 0, 1 << 20));
+    // The offsets are in the header's checksum. Zeros from a byte that is zero would change nothing.
     disk.misreads = ({ count, file: name, bytes }) =>
-      name === file ? misread(style, bytes, style === "short" ? 3 : count) : bytes;
+      name === file ? misread(style, bytes, style === "short" ? 3 : count % 3) : bytes;
     expect(outcomeOf(disk, open).outcome.result).toMatchObject({ code: "disk-failed" });
     expect(toHex(disk.read(file, 0, 1 << 20))).toBe(before);
   },

@@ -6,8 +6,13 @@ import { expect, test } from "bun:test";
 import { logIndex, millis, nodeId, term } from "../../../src/base/ids.ts";
 import type { Entry } from "../../../src/raft/types.ts";
 import { performDiskEffect } from "../../../src/storage/disk.ts";
+import {
+  closedSegmentNames,
+  snapshotName,
+  snapshotNames,
+} from "../../../src/storage/file-names.ts";
 import { openJournal } from "../../../src/storage/open-journal.ts";
-import { cluster, me, newDisk, open, three } from "./workbench.ts";
+import { cluster, me, newDisk, open, three, Workbench } from "./workbench.ts";
 
 const four = { ...three, learners: [nodeId(4)] };
 
@@ -28,13 +33,17 @@ function replay({ committed, unknown }: { committed: number; unknown: number | n
       else performDiskEffect(disk, effect);
     }
   }
+  return reopen(disk, unknown);
+}
+
+function reopen(disk, unknown: number | null = null, applied: number[] = []) {
   return openJournal<number[]>({
     ...{ disk, node: me, cluster, create: { incarnation: 1, configuration: three } },
     restore: () => ({ add: () => "added", finish: () => [] }),
     replay: {
       logBytesMax: 5000,
-      begin: () => [],
-      apply: (applied, { index }) => index !== unknown && applied.push(index) > 0,
+      begin: () => applied,
+      apply: (_, { index }) => index !== unknown && applied.push(index) > 0,
     },
   }).recovered;
 }
@@ -58,3 +67,94 @@ test.each([
     ]);
   },
 );
+
+function commitEntries(bench: Workbench, count: number) {
+  for (let n = 0; n < count; n++) {
+    bench.recordEntry(new Uint8Array(1000));
+    bench.commitIndex = bench.lastIndex;
+    bench.syncAll();
+  }
+}
+
+function takeSnapshot(bench: Workbench, log: "kept" | "discarded" = "kept") {
+  bench.recordSnapshot(log);
+  bench.syncAll();
+}
+
+/** Returns a journal with a snapshot up to entry 10, and 100 more entries in many segments. */
+function longJournal(disk = newDisk()) {
+  const bench = new Workbench(disk);
+  bench.recordState(1, null);
+  commitEntries(bench, 10);
+  takeSnapshot(bench);
+  bench.removeObsoleteFiles();
+  commitEntries(bench, 100);
+  return bench;
+}
+
+const indexes = (from: number, to: number) =>
+  Array.from({ length: to - from + 1 }, (_, at) => from + at);
+
+test("a long log after a snapshot is read only once", () => {
+  const { disk } = longJournal();
+  const name = closedSegmentNames(me, disk.list()).at(-3)!;
+  const read = disk.read.bind(disk);
+  let bytes = 0;
+  disk.read = (file, offset, length) => {
+    if (file === name) bytes += length;
+    return read(file, offset, length);
+  };
+  expect(reopen(disk).replayed?.content).toEqual(indexes(11, 109));
+  expect(bytes / disk.size(name)).toBeWithin(1, 1.2);
+});
+
+test.each([null, 11, 50])(
+  "one scan recovers the same as two, if the first unknown entry is %p",
+  (unknown) => {
+    const [once, twice] = [longJournal().disk, longJournal().disk];
+    // With a second snapshot file, only a scan can tell which one is active.
+    twice.create(snapshotName(me, logIndex(5)), new Uint8Array(1));
+    expect(reopen(once, unknown)).toEqual(reopen(twice, unknown));
+  },
+);
+
+test.each(["kept", "discarded"] as const)(
+  "a newer snapshot than the last header's is used, and is required (log %s)",
+  (log) => {
+    for (const isLost of [false, true]) {
+      const bench = longJournal();
+      const { disk } = bench;
+      // Starts a segment, so that the snapshot's record does not close it.
+      const count = disk.list().length;
+      while (disk.list().length === count) commitEntries(bench, 1);
+      takeSnapshot(bench, log);
+      if (isLost) {
+        disk.remove(snapshotNames(me, disk.list()).at(-1)!);
+        expect(() => reopen(disk)).toThrow(".snap is missing");
+      } else {
+        bench.removeObsoleteFiles();
+        expect(reopen(disk).snapshot?.id.last).toEqual(bench.snapshot!.last);
+      }
+    }
+  },
+);
+
+test.each([0, 5, -1])("a long log without its closed segment %d is reported as damaged", (at) => {
+  const { disk } = longJournal();
+  disk.remove(closedSegmentNames(me, disk.list()).at(at)!);
+  expect(() => reopen(disk)).toThrow("is damaged");
+});
+
+test("the entries of another journal's segments are never applied", () => {
+  const { disk } = longJournal();
+  const other = newDisk();
+  reopen(other);
+  longJournal(other);
+  for (const name of closedSegmentNames(me, disk.list())) {
+    disk.remove(name);
+    disk.create(name, other.read(name, 0, other.size(name)));
+  }
+  const applied: number[] = [];
+  expect(() => reopen(disk, null, applied)).toThrow("is damaged");
+  expect(applied).toEqual([]);
+});
