@@ -129,6 +129,15 @@ export class BatchWriter {
     }
   }
 
+  /** Throws if `jumpOver` would refuse a named key, but changes nothing. */
+  async checkJump(knownRevision: number): Promise<void> {
+    const destination = this.#destination;
+    const current = await destination.source.currentRevision();
+    if (current >= knownRevision || !(await destination.source.hasNamedKey())) return;
+    const jump = chooseJump({ unixMs: destination.unixMs(), knownRevision }).revision;
+    throw lowerTokensError(destination.name, { current, saved: knownRevision, jump });
+  }
+
   /**
    * Sends a batch without waiting for it to commit. Throws if an earlier batch has failed.
    * `from.cluster` is the ID of the cluster that the data came from, or null if it is unknown.

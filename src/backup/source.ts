@@ -198,6 +198,12 @@ export class BackupSource {
     return status?.kind === "status" && status.isEnabled;
   }
 
+  /** Returns whether the caller uses a named key or a child key, rather than a role's. */
+  async hasNamedKey(): Promise<boolean> {
+    const reply = await this.read({ kind: "access-read", query: { kind: "self" } });
+    return reply?.answer.kind === "self" && reply.answer.name !== null;
+  }
+
   /** Returns the status of every node that responds. */
   async statuses(): Promise<readonly NodeStatus[]> {
     return (await this.#findNodes(allResponses)).map(({ status }) => status);

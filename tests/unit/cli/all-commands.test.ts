@@ -198,7 +198,12 @@ test("a named key cannot lower fencing tokens, and the error's advice raises the
       (await run(`cluster key create app --write=app/ ${asOperator}`)).stdout,
       { mode: 0o600 },
     );
-    const write = () => run(`${line} --nodes=${nodes} --secret-file=${keyFile} --timeout=60s`);
+    const write = (flags = "") =>
+      run(`${line} --nodes=${nodes} --secret-file=${keyFile} --timeout=60s${flags}`);
+    if (line.startsWith("cluster restore")) {
+      expect((await write(" --dry-run")).stderr).toContain("would lower the fencing tokens");
+      expect((await run(`${line} ${asOperator} --dry-run`)).exit).toBe(0);
+    }
     const { exit, stderr } = await write();
     expect([exit, await boat.get("app/9")]).toEqual([1, null]);
     expect(stderr).toMatch(/: the \w+ would lower the fencing tokens.*nothing was written/s);

@@ -180,7 +180,7 @@ const showCommand = command({
 
 const jobsCommand = command({
   description:
-    "List the jobs in one state. Waiting jobs are ordered by priority and then by group, delayed jobs by due time, and failed and completed jobs newest first.",
+    "List the jobs in one state. Waiting jobs are ordered by priority and then by group, delayed jobs by due time, failed jobs newest first, and completed jobs by when their IDs expire, latest first.",
   args: {
     name,
     // Arguments and flags share one namespace, so the argument's name is in upper case.
