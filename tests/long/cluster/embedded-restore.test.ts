@@ -392,7 +392,7 @@ async function grownApplication(name: string) {
       id,
       disk: `${disk}${id}`,
       listen: `127.0.0.1:${basePort + id}`,
-      join: id === 1 ? undefined : `127.0.0.1:${basePort + 1}`,
+      ...(id === 1 ? {} : { join: `127.0.0.1:${basePort + 1}` }),
       insecure: true,
       heartbeatMs: 20,
       electionMs: 300,

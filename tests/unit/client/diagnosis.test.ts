@@ -17,7 +17,7 @@ function messagesOf(size: number, ...faults) {
   const nodes = Object.fromEntries(
     ids.map((id) => {
       const links = ids.map((from) => [from, { from, silentMs: 0, probes: 100, lostProbes: 0 }]);
-      const fields = { role: id === 1 ? "leader" : "follower", leader: 1, term: 2 };
+      const fields = { role: id === 1 ? "leader" : "follower", leader: 1, term: 2, level: 10 };
       const log = { commit: 5000, applied: 5000, members: `(voters ${ids.join(" ")})` };
       const activity = { uptimeMs: 9000, syncMs: 1, links: Object.fromEntries(links) };
       return [id, { fields: { ...fields, ...log }, ...activity, error: null }];

@@ -28,7 +28,7 @@ function answersOf(store) {
     machine: machines[node] ?? node,
     cluster,
     text: `(node ${node} (role ${node === leader ? "leader" : "follower"}) (term ${store.term ?? 4}) (commit 9)
-      (leader ${leader ?? "none"}) (log (last 9))
+      (leader ${leader ?? "none"}) (level 10) (log (last 9))
       (addresses ${listed(voters)}) (store (revision 9))
       (members (voters ${voters.join(" ")}) ${hasGrown ? "(member-info)" : ""} (former ${former.join(" ")}))
       (space (used ${bytes}) (capacity (memory 1000000) (disk 1000000000)))

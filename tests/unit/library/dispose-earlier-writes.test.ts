@@ -62,8 +62,8 @@ const kinds = [
     open: (boat) => boat,
     others: `get list pages count history ttl now readClock mirror subscribe cache queue queues
       namespace watch lock semaphore elect leader observe lease namedKeys childKey identity status
-      metrics health close dispose putIfPresent readTime queryQueue sweepQueue removalRequests scope
-      host`,
+      metrics health close dispose putIfPresent readTime queryQueue sweepQueue sweepQueueIf txnEach
+      removalRequests scope host`,
   },
   {
     type: Queue,

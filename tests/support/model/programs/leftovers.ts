@@ -13,6 +13,8 @@ const skipped = new Set([
   ...["SecureChannels", "Nodes", "AddressMap", "StoreTracker.#byNode", "Stalls", "Schema"],
   // These records keep at most 16 store IDs.
   ...["StoreTracker.#trusted", "StoreTracker.#superseded"],
+  // A client remembers a restored store's predecessor, so that it never goes back to it.
+  "StoreChanges.#rivals",
   // The status of a single store.
   "SplitCheck.#lastUsed",
   // The nodes that the last check has asked. Each check replaces the list.
