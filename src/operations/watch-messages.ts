@@ -178,11 +178,12 @@ export const watcherLimits = {
   bytesPerTurn: 64 << 10,
   batchesPerTurn: 32,
   /**
-   * The per-turn limits grow by `writtenFactor` times what the store has applied since the watchers
-   * were last served, up to `scaleMax` times their size. A factor above 1 lets a watcher catch up
-   * while the writes continue.
+   * For each watcher, the per-turn limits grow by `writtenFactor` times what the store applies, up to
+   * `scaleMax` times their size. A factor above 1 lets a watcher catch up while the writes continue.
+   * Only `creditedWatchersMax` watchers count, so that thousands cannot bring the writes to a halt.
    */
   writtenFactor: 2,
+  creditedWatchersMax: 16,
   scaleMax: 32,
   /**
    * When a replica turn hits one of the per-turn limits above, the node stops serving watchers for

@@ -172,6 +172,7 @@ export class WatcherGroup implements MachineService {
     if (now >= this.#checkAt) this.#checkAll(now, scans);
     if (now >= this.#releaseAt) this.#releaseHeld();
     const hasScanLeft = scans.advance();
+    scans.share.onScanned(this.#due.size);
     // If the loop adds a watcher back to the set, it visits that watcher again after all the
     // others.
     for (const watcher of this.#due) {

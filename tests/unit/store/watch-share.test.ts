@@ -44,13 +44,28 @@ test.each([
   },
 );
 
-test("the writes during a pause count for the next turn, and only for that one", () => {
+test("the writes during a pause count for the next turn, and their credit lasts until it is used", () => {
   const share = startedShare();
   share.leaveUnfinished(millis(0));
   expect(share.begin(millis(2), written(0, 1))).toBe(false);
   expect(share.nextDeadline(millis(2))).toBe(millis(8));
   expect([share.begin(millis(8), written(0, 3)), share.scale]).toEqual([true, 7]);
-  expect([share.begin(millis(9), written(0, 3)), share.scale]).toEqual([true, 1]);
+  const scaleAfter = (usedTurns: number): number => {
+    share.onBatchSent(usedTurns * bytesPerTurn);
+    share.begin(millis(9), written(0, 3));
+    return share.scale;
+  };
+  expect([0, 1, 3, 9].map(scaleAfter)).toEqual([7, 7, 5, 1]);
+});
+
+test("a write earns credit for each watcher that is due, up to a limit", () => {
+  const scales = [0, 1, 4, 16, 1000].map((watchers) => {
+    const share = startedShare();
+    share.begin(millis(1), written(0, 0.5));
+    share.onScanned(watchers);
+    return share.scale;
+  });
+  expect(scales).toEqual([2, 2, 5, 17, 17]);
 });
 
 test("a window is wide until the watchers have used up their shared budget", () => {
