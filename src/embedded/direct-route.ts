@@ -163,7 +163,7 @@ export class DirectServer {
    */
   #lastSource: Address = { host: ownHost, port: 0 };
 
-  constructor(port: Port, clock: Pick<Clock, "defer">) {
+  constructor(port: Port, clock: Clock) {
     this.#link = new Link("node", this.#counters, port);
     this.#inbox = new DirectInbox({
       clock,
@@ -171,9 +171,6 @@ export class DirectServer {
       onWaiting: (bytes) => this.#link.countAsUnread(bytes),
     });
   }
-
-  /** Must be told how much the node sends through the folder's socket (see direct-inbox.ts). */
-  readonly onSentToGuest = (bytes: number): void => this.#inbox.onSentToGuest(bytes);
 
   get access(): DirectAccess {
     return { node: must(this.#socket, "the node listens").me, counters: this.#counters };
@@ -185,6 +182,7 @@ export class DirectServer {
     return {
       routeTo: ({ host }, receiver) => (host === ownHost && receiver === 0 ? link.route : null),
       send: (datagrams) => link.send(datagrams, portOf),
+      onSentElsewhere: (datagrams) => this.#inbox.onSent(datagrams),
       close: () => {
         this.#socket = null;
       },

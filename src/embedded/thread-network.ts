@@ -53,8 +53,6 @@ function forEachIn(batch: Uint8Array, use: (port: number, bytes: Uint8Array) => 
  * appears as a loopback address, and each client in that process as a port on that address.
  */
 export class NodeNetwork {
-  /** Called with the size of each batch that is sent on a link. */
-  onSent = (_bytes: number): void => undefined;
   /** Maps each link's loopback address to the function that sends on that link. */
   readonly #links = new Map<string, SendBatch>();
   #lastLink = 0;
@@ -103,9 +101,7 @@ export class NodeNetwork {
     for (const [host, some] of byHost) {
       const send = this.#links.get(host);
       if (send === undefined) continue;
-      const batch = toBatch(some, ({ port }) => port);
-      this.onSent(batch.length);
-      send(batch);
+      send(toBatch(some, ({ port }) => port));
     }
   }
 }

@@ -69,13 +69,3 @@ test("if all ports of a link are in use, a client gets port 0 until a port is re
   await use(1);
   expect(ports).toEqual([1, 2, 3, 0, 2]);
 });
-
-test("the node's end reports the size of each batch that a link takes", async () => {
-  const [network, reported, sent] = [new NodeNetwork(), [], []];
-  network.onSent = (bytes) => reported.push(bytes);
-  const socket = await network.openSocket({ host: "127.0.0.1", port: 0 }, {});
-  network.addLink((batch) => sent.push(batch.length));
-  const to = (host) => ({ to: { host, port: 1 }, bytes: new Uint8Array(100) });
-  socket.send([to("127.0.0.1"), to("127.0.0.1"), to("127.0.0.9")]);
-  expect([reported, sent]).toEqual([[212], [212]]);
-});
