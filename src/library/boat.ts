@@ -30,6 +30,7 @@ import {
   type Requests,
   urgentRequests,
 } from "./calls.ts";
+import { MessageJoiner } from "./channels/joiner.ts";
 import { publish } from "./channels/publish.ts";
 import {
   type MessageHandler,
@@ -133,6 +134,8 @@ export class Boat {
   readonly #cacheMemoryBytes: number | undefined;
   /** What all caches share. Only the root client has it, and only once a cache is used. */
   #caches: Pick<CacheHost, "reads" | "loads"> | null = null;
+  /** Only the root client has it, and only once a message has been published. */
+  #joiner: MessageJoiner | null = null;
   /** The root client, which has no namespace prefix. For the root client itself, this is `this`. */
   readonly #root: Boat;
   /** Sends requests through `#calls`, adding the namespace prefix to their keys. */
@@ -435,10 +438,16 @@ export class Boat {
   /**
    * Sends a message to the current subscribers of a channel. The message can be any value that `put`
    * accepts. One client's messages on a channel keep their order, whether or not you await them.
-   * Each message is a synced write, but it is not kept. Requires feature level 9.
+   * Messages are synced to disk, but are not kept. Requires feature level 9.
    */
   publish(channel: string, message: Value, options: CallOptions = {}): Promise<void> {
-    return publish(this.#calls, { namespace: this.#host.prefix, channel, value: message }, options);
+    const calls = this.#calls;
+    this.#root.#joiner ??= new MessageJoiner(calls);
+    return publish(
+      { calls, joiner: this.#root.#joiner },
+      { namespace: this.#host.prefix, channel, value: message },
+      options,
+    );
   }
 
   /**
@@ -541,7 +550,7 @@ export class Boat {
    * restarts and leader changes. Once started, the watch waits while no node is reachable.
    */
   watch(options: WatchOptions = {}): Watch {
-    return this.#watches.watch(options, encodeKey(this.#host.prefix), this.#pin);
+    return this.#watches.watch(options, encodeKey(this.#host.prefix), { pin: this.#pin });
   }
 
   /**

@@ -224,6 +224,18 @@ export function closedError(closed?: AbortSignal, applied: Applied = "no"): Boat
   return new BoatError(message, { code: forwardCode(code), applied, cause });
 }
 
+/**
+ * @internal Returns an equal error for another of the calls that have shared a failed request. The
+ * copy has the class of a request's error, and settles the same request.
+ */
+export function copyError(error: unknown): unknown {
+  if (!(error instanceof BoatError)) return error;
+  const ErrorClass = [TimeoutError, AbortError].find((one) => error instanceof one) ?? BoatError;
+  const { message, code, applied, cause } = error;
+  const settle = (): Promise<SettledOutcome> => error.settle();
+  return new ErrorClass(message, { code: forwardCode(code), applied, cause, settle });
+}
+
 const quotedLengthMax = 200;
 
 /** @internal Truncates a caller-supplied string for use in an error message. */

@@ -1,6 +1,6 @@
 /** Implements `Boat.watch`, which exposes a watch as an async iterator. */
 
-import { nextRevision, previousRevision, type Revision } from "../base/ids.ts";
+import { nextRevision, previousRevision, type Revision, type StoreId } from "../base/ids.ts";
 import { formatNodeReports, type NodeReport } from "../client/request.ts";
 import type { StorePin } from "../client/stores/known-store.ts";
 import { type WatchEnded, watchTiming } from "../client/watches/watch.ts";
@@ -15,6 +15,7 @@ import type { WatchStream } from "../connection/watch-stream.ts";
 import { isCacheKey } from "../operations/cache-keys.ts";
 import {
   type GetOperation,
+  type KeyVersion,
   type Reply,
   readRevisionOperation,
   type StoredValue,
@@ -104,6 +105,11 @@ export type Watch = AsyncGenerator<WatchedChange, void> & {
   /** @internal See `WatchStream.askForProgress`. */
   askForProgress(): void;
   /**
+   * @internal Yields the events as they arrive, with their full keys and in whole revisions. Their
+   * values can be shared with other watches. Use it instead of the other iterators.
+   */
+  events(): AsyncGenerator<readonly KeyVersion[], void>;
+  /**
    * Yields the changes grouped by revision, so that a transaction is never split. Use either
    * `batches()` or the watch's own iterator, but not both.
    */
@@ -111,6 +117,9 @@ export type Watch = AsyncGenerator<WatchedChange, void> & {
 };
 
 type Start = WatchStart & { readonly pin: StorePin | undefined };
+
+/** See the fields with these names in client/watches/watch.ts. */
+type Source = { readonly pin?: StorePin | undefined; readonly takesJoined?: boolean };
 
 /** @internal Creates the watches of one client. */
 export class Watches {
@@ -126,7 +135,11 @@ export class Watches {
   }
 
   /** Creates a watch. `namespace` is the namespace prefix as a binary string. */
-  watch(options: WatchOptions, namespace: string, pin?: StorePin): Watch {
+  watch(
+    options: WatchOptions,
+    namespace: string,
+    { pin, takesJoined = false }: Source = {},
+  ): Watch {
     checkFields(options, ["prefix", "key", "after", "previous", "atLeader", "signal"], "watch");
     checkLimits(options, "watch");
     const { after, previous = false, signal } = options;
@@ -146,6 +159,7 @@ export class Watches {
       start,
       previous,
       atLeader,
+      takesJoined,
       signal,
     });
     return Object.defineProperties(stoppable(reader.changes(), reader), {
@@ -154,6 +168,7 @@ export class Watches {
       hasCaughtUp: { value: reader.hasCaughtUp },
       hasUpdateAfter: { value: reader.hasUpdateAfter },
       askForProgress: { value: reader.askForProgress },
+      events: { value: () => stoppable(reader.events(), reader) },
       batches: { value: () => stoppable(reader.batches(), reader) },
     }) as Watch;
   }
@@ -236,8 +251,15 @@ type ReaderOptions = {
   readonly start: Promise<Start>;
   readonly previous: boolean;
   readonly atLeader: boolean;
+  readonly takesJoined: boolean;
   readonly signal: AbortSignal | undefined;
 };
+
+type Convert<Item> = (
+  events: readonly KeyVersion[],
+  start: WatchStart,
+  storeId: StoreId,
+) => readonly Item[] | Promise<readonly Item[]>;
 
 class WatchReader {
   readonly #calls: Calls;
@@ -300,7 +322,21 @@ class WatchReader {
     }
   }
 
-  async *batches(): AsyncGenerator<ChangeBatch, void> {
+  batches(): AsyncGenerator<ChangeBatch, void> {
+    // Skip the key that equals the namespace prefix, because its name inside the namespace would be
+    // empty.
+    const isNamed = ({ key }: KeyVersion): boolean => key !== this.#options.namespace;
+    return this.#read((events, start, storeId) =>
+      this.#toBatches(toRevisions(events.filter(isNamed), start, storeId)),
+    );
+  }
+
+  events(): AsyncGenerator<readonly KeyVersion[], void> {
+    return this.#read((events) => [events]);
+  }
+
+  /** Yields the items into which `convert` turns each update of the stream. */
+  async *#read<Item>(convert: Convert<Item>): AsyncGenerator<Item, void> {
     if (this.#isStopped) return;
     checkArgument(!this.#isRead, "a watch can be iterated only once", "watch");
     this.#isRead = true;
@@ -309,9 +345,6 @@ class WatchReader {
       const stream = await this.#open();
       if (stream === null) return;
       const start = await this.#options.start;
-      // Skip the key that equals the namespace prefix, because its name inside the namespace would
-      // be empty.
-      const isNamed = ({ key }: { key: string }): boolean => key !== this.#options.namespace;
       let silentMs = Math.max(1, timeoutMs);
       while (!this.#hasEnded) {
         const update = await machine.wait(stream.next(silentMs), () => stream.nextRevision);
@@ -326,11 +359,9 @@ class WatchReader {
         for (const { key } of update.events)
           if (isCacheKey(key)) this.#calls.onEntriesChanged({ prefix: key, isExact: true });
         silentMs = Number.POSITIVE_INFINITY;
-        for (const batch of await this.#toBatches(
-          toRevisions(update.events.filter(isNamed), start, stream.storeId),
-        )) {
+        for (const item of await convert(update.events, start, stream.storeId)) {
           if (this.#hasEnded) return;
-          yield batch;
+          yield item;
         }
       }
     } catch (error) {
@@ -356,8 +387,8 @@ class WatchReader {
       addAbortListener(this.#options.signal, this.stop);
       const start = await this.#untilStopped(this.#options.start);
       if (start === "stopped" || this.#hasEnded) return null;
-      const { filter, atLeader } = this.#options;
-      this.#stream = this.#calls.client.watch({ ...filter, atLeader, ...start });
+      const { filter, atLeader, takesJoined } = this.#options;
+      this.#stream = this.#calls.client.watch({ ...filter, atLeader, takesJoined, ...start });
       return this.#stream;
     };
     this.#opening ??= open();

@@ -42,6 +42,9 @@ export const incrementExpiryLevel: FeatureLevel = featureLevel(10);
 /** The first level at which a store records that an operator has restored it. */
 export const operatorRestoreLevel: FeatureLevel = featureLevel(10);
 
+/** The first level at which several messages of a channel can share a write. */
+export const joiningLevel: FeatureLevel = featureLevel(11);
+
 /**
  * The lowest level at which this release serves clients. A leader that finds the cluster below it
  * raises the level first, so clients need no code for lower levels.

@@ -5,7 +5,8 @@
  *
  * A transaction normally records only its last write to each key. At feature level 9 and above, it
  * records both of these changes, in one revision. Watches therefore report the message, although no
- * read sees it at any revision, and the store does not grow.
+ * read sees it at any revision, and the store does not grow. At level 11, the "publish" operation
+ * makes the same two changes, for one message or for several (joined-messages.ts).
  */
 
 export const channelsPrefix = "~boat-channel/";

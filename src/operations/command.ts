@@ -212,6 +212,16 @@ export type Operation =
       readonly success: readonly TxnOperation[];
       readonly failure: readonly TxnOperation[];
     } & Unbounded)
+  /**
+   * Publishes `count` messages on the channel that has this key (joined-messages.ts). The reply is
+   * that of a transaction without steps.
+   */
+  | {
+      readonly kind: "publish";
+      readonly key: string;
+      readonly count: number;
+      readonly value: Uint8Array;
+    }
   /** Always fails, which aborts the transaction that runs it. */
   | { readonly kind: "abort" }
   /**

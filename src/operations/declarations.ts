@@ -147,6 +147,14 @@ const declarations = {
     appliedReplies: ["transacted"],
     isStep: true,
   },
+  publish: {
+    level: 11,
+    targets: ownKey,
+    reads: noKeys,
+    writes: "store",
+    appliedReplies: ["transacted"],
+    isStep: false,
+  },
   abort: {
     level: 2,
     targets: noKeys,

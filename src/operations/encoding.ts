@@ -43,6 +43,7 @@ import {
   hasAuthor,
   withAuthor,
 } from "./author-header.ts";
+import { isChannelKey } from "./channel-keys.ts";
 import {
   type Compare,
   type ComparedField,
@@ -66,6 +67,7 @@ import { isTxnOperation } from "./declarations.ts";
 import { denialSchema } from "./denial.ts";
 import { identitySchema, markSchema, storeIdSchema, successorSchema } from "./identity.ts";
 import type { IncrementError } from "./increment.ts";
+import { isWellJoined } from "./joined-messages.ts";
 import { leaseTagMax } from "./lease-tags.ts";
 import { expiryTtlsMax } from "./limits.ts";
 import { decodePutKey, decodePutValue, isPlainPut, viewPlainPut, writePut } from "./plain-put.ts";
@@ -238,6 +240,8 @@ const operationFields = {
   ],
   // The following operation requires feature level 10.
   "cache-check": [110, { key, known: revision, since: optional(index) }],
+  // The following operation requires feature level 11.
+  publish: [120, { key, count: positive, value }],
 } as const;
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
@@ -317,6 +321,8 @@ const uncheckedOperation: Schema<Operation> = union({
     }
     if (decoded.kind === "incr-with-ttl" || decoded.kind === "incr-until")
       return { ...decoded, kind: "incr" };
+    if (decoded.kind === "publish")
+      return isChannelKey(decoded.key) && isWellJoined(decoded.key, decoded) ? decoded : undefined;
     if (decoded.kind === "reversed-list") return { ...decoded, kind: "list", isReversed: true };
     return decoded;
   },

@@ -38,6 +38,7 @@
  *    "cache-check", and `unwrittenSince` in a put's condition (caches/write-log.ts).
  * 11. `untilRevision` in "lease-revoke", "revoke-key-by-id", `untilMs` in "sweep", and comparing a
  *    job's delay. Caches and the data of jobs share the space (space/eviction-order.ts).
+ *    "publish", which can carry several messages (joined-messages.ts).
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */

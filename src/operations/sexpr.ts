@@ -54,6 +54,7 @@ import {
 } from "./command.ts";
 import { isTxnOperation } from "./declarations.ts";
 import { type IdentityOperation, identityToSexp } from "./identity.ts";
+import { splitMessages } from "./joined-messages.ts";
 import { leaseTagMax } from "./lease-tags.ts";
 import { expiryRange } from "./limits.ts";
 import { queueTopics, sweptStates } from "./queues/queue-operations.ts";
@@ -228,7 +229,7 @@ const syntaxes: Readonly<
   Record<
     Exclude<
       Operation["kind"],
-      "txn" | "access" | "access-read" | "cache-check" | RestoreStep["kind"]
+      "txn" | "access" | "access-read" | "cache-check" | "publish" | RestoreStep["kind"]
     >,
     Syntax & { readonly usage: string }
   >
@@ -689,6 +690,10 @@ export function operationToSexp(operation: Operation): Sexp {
   if (operation.kind === "access") return accessToSexp(operation.change);
   if (operation.kind === "access-read") return tagged(operation.kind, symbol(operation.query.kind));
   if (operation.kind === "cache-check") return tagged(operation.kind, keyToSexp(operation.key));
+  if (operation.kind === "publish") {
+    const messages = splitMessages(operation.key, operation) ?? [operation.value];
+    return tagged(operation.kind, keyToSexp(operation.key), ...messages.map(stringOrBytes));
+  }
   if (operation.kind === "restore-begin" || operation.kind === "restore-end")
     return restoreStepToSexp(operation);
   return tagged(operation.kind, ...formatFields(operation, syntaxes[operation.kind]));

@@ -124,6 +124,8 @@ function validateOtherOperation(
     }
     case "delete":
       return validateKey(operation.key, limits);
+    case "publish":
+      return validateKey(operation.key, limits) ?? validateValue(operation.value, limits);
     case "list":
     case "count":
       return (

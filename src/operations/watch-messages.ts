@@ -37,6 +37,11 @@ export const watchRequestSchema = struct({
   /** Number of bytes of events that the client can currently accept. */
   receiveWindow: uint,
   prefix: key,
+  /**
+   * Asks for joined messages as they are stored (joined-messages.ts), and otherwise the node splits
+   * them. A client sends this field only at feature level 11, because earlier releases reject it.
+   */
+  takesJoined: optional(boolean),
 });
 export type WatchRequest = ValueOf<typeof watchRequestSchema>;
 

@@ -50,6 +50,7 @@ import {
 import { canChangeStore, isReadOperation } from "../operations/declarations.ts";
 import { noIdentity, type StoreIdentity } from "../operations/identity.ts";
 import { encodeInteger, expiresOnIncrement, incrementValue } from "../operations/increment.ts";
+import { isJoined, splitChange } from "../operations/joined-messages.ts";
 import { limitsAt } from "../operations/levels.ts";
 import { type Lineage, noLineage } from "../operations/lineage.ts";
 import { isPlainPut } from "../operations/plain-put.ts";
@@ -426,6 +427,14 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
     }
     case "txn":
       return applyTransaction(store, context, operation);
+    case "publish": {
+      // No quota applies, because the messages leave no key behind.
+      const { key, value, count } = operation;
+      const joinedCount = count > 1 ? count : undefined;
+      putValue(store, key, value, { revision, lease: noLease, joinedCount });
+      deleteKey(store, key, revision);
+      return { kind: "transacted", revision, branch: "then", replies: [] };
+    }
     case "schedule":
     case "take":
     case "sweep":
@@ -626,13 +635,22 @@ function readHistory(
   let bytes = 0;
   let hasMore = false;
   const last = before === noRevision ? keys.revision : previousRevision(before);
-  for (const { authorNumber, ...version } of keys.versionsOf(key, last)) {
-    bytes += key.length + (version.value?.length ?? 0);
-    hasMore = items.length > 0 && (items.length >= limit || bytes > keys.limits.listBytesMax);
-    if (hasMore) break;
-    const item = { ...version, value: version.value?.slice() ?? null };
+  for (const { authorNumber, ...stored } of keys.versionsOf(key, last)) {
+    const versions = splitChange(stored).reverse();
+    bytes += key.length + (stored.value?.length ?? 0);
+    const isFull = items.length + versions.length > limit || bytes > keys.limits.listBytesMax;
+    hasMore = items.length > 0 && isFull;
+    // The next page begins below a revision, so joined messages and their delete move there whole.
+    // If they are the first on this page, the limit cuts them off.
+    const isCutOff = hasMore && isJoined(stored) && items.length === 1;
+    if (hasMore && isJoined(stored) && !isCutOff) items.pop();
+    if (hasMore && !isCutOff) break;
     const author = authorNumber === undefined ? undefined : access.authors[authorNumber - 1];
-    items.push(author === undefined ? item : { ...item, author });
+    for (const version of versions.slice(0, limit - items.length)) {
+      const item = { ...version, value: version.value?.slice() ?? null };
+      items.push(author === undefined ? item : { ...item, author });
+    }
+    if (hasMore) break;
   }
   const { compactRevision: compacted, revision } = keys;
   return { kind: "history", compacted, revision, items, hasMore };

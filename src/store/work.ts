@@ -97,6 +97,8 @@ export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
       case "put":
       case "delete":
         return changeUs(operation.key);
+      case "publish":
+        return 2 * prices.change;
       case "get":
       case "cache-check":
         return prices.lookup;

@@ -143,6 +143,7 @@ export function describeOperation(operation: Operation): string {
     case "get":
     case "incr":
     case "history":
+    case "publish":
       return `${operation.kind} ${quoteKey(operation.key)}`;
     case "update":
       return `put ${quoteKey(operation.key)}`;

@@ -27,6 +27,7 @@ import {
   previousRevision,
   type Revision,
 } from "../../base/ids.ts";
+import { joiningLevel } from "../../machine/feature-level.ts";
 import type { KeyVersion } from "../../operations/command.ts";
 import type { Denial } from "../../operations/denial.ts";
 import {
@@ -102,6 +103,8 @@ export class Subscription implements Progress {
   readonly #freshness: Freshness;
   readonly #index = new FilterIndex<Watch>();
   readonly #reportingProgress: Set<Watch>;
+  /** True if one of the subscription's first watches takes joined messages. */
+  readonly #takesJoined: boolean;
   /** Batches that arrived out of order and are waiting for an earlier batch. */
   readonly #early: WatchEvents[] = [];
   #needsFilters: boolean;
@@ -168,6 +171,7 @@ export class Subscription implements Progress {
     this.#prefix = prefix;
     this.#needsFilters = watches.every(({ filter }) => filter.isExact || filter.prefix !== prefix);
     this.#reportingProgress = new Set(watches.filter(({ options }) => options.reportsProgress));
+    this.#takesJoined = watches.some(({ options }) => options.takesJoined);
     this.#nextRequestAt = now;
     this.#lastProgressAt = now;
     this.#connection = connectTo(node, now);
@@ -352,7 +356,9 @@ export class Subscription implements Progress {
     if (statusId !== null) transport.sendNodeQuery(node, statusId, { kind: "status" });
     const receiveWindow = this.#room();
     this.#advertisedWindow = receiveWindow;
-    const request = { id: this.id, next: this.next, receiveWindow, prefix: this.#prefix };
+    const takesJoined = (this.#takesJoined && nodes.all.some(hasJoiningLevel)) || undefined;
+    const { id, next } = this;
+    const request = { id, next, receiveWindow, prefix: this.#prefix, takesJoined };
     if (this.#areFiltersDue()) {
       this.#connection.filtersSentAt = now;
       transport.sendWatchFilters(node, {
@@ -643,6 +649,10 @@ export class Subscription implements Progress {
     return minTime(minTime(silentAt, laggingAt), idleAt);
   }
 }
+
+/** Any member's level will do, because no older release can serve a cluster at that level. */
+const hasJoiningLevel = ({ level, otherCluster }: Node): boolean =>
+  level >= joiningLevel && otherCluster === null;
 
 const connectTo = (node: Node, now: Millis): Connection => ({
   node,

@@ -14,6 +14,7 @@ import {
 } from "../../base/ids.ts";
 import type { KeyVersion } from "../../operations/command.ts";
 import type { Denial } from "../../operations/denial.ts";
+import { isJoined, splitChange } from "../../operations/joined-messages.ts";
 import type { KeyFilter } from "../../operations/key-filter.ts";
 import { toShortFilter } from "../../operations/key-filter.ts";
 import { watchEventBytesMax } from "../../operations/watch-messages.ts";
@@ -84,6 +85,8 @@ export type WatchOptions = {
   readonly requiresLeader?: boolean;
   /** Notify the consumer of new revisions even if they contain no events for this watch. */
   readonly reportsProgress?: boolean;
+  /** If true, joined messages may arrive as one put (operations/joined-messages.ts). */
+  readonly takesJoined?: boolean;
   /**
    * `pin` and `storeId` specify which store the `from` revision belongs to. Pass `pin` to watch the
    * store that earlier requests used, or `storeId` to watch the store named in a cursor. The
@@ -212,7 +215,9 @@ export class Watch {
   }
 
   addEvents(events: readonly KeyVersion[]): void {
-    for (const event of events) {
+    // A node sends messages joined if another watch of the same subscription takes them that way.
+    const mustSplit = this.options.takesJoined !== true && events.some(isJoined);
+    for (const event of mustSplit ? events.flatMap(splitChange) : events) {
       this.#events.push(event);
       this.#eventBytes += watchEventBytesMax(event);
     }

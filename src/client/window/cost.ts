@@ -22,7 +22,7 @@ const prices = {
  * The heap that a waiting call occupies with its promises, as measured on Node.js 24. A transaction
  * passes through more layers of the library, as do `add` and `rateLimit`.
  */
-const overheadBytes = { call: 1700, transaction: 2300, step: 300 } as const;
+const overheadBytes = { call: 1700, transaction: 2300, step: 300, message: 900 } as const;
 
 /** The work that a group of reads may send before the next group has its turn (lanes.ts). */
 export const turnWorkUs = prices.range;
@@ -43,6 +43,8 @@ function stepUs(step: Operation): number {
       return Math.min(step.limit * prices.queueChange, prices.range);
     case "schedule":
       return prices.queueChange + valueUs(step);
+    case "publish":
+      return 2 * prices.change + valueUs(step);
     case "count":
     case "sizes":
     case "queue-query":
@@ -93,7 +95,8 @@ const valueUs = (part: Operation | Compare): number =>
 /** Estimates the heap that a waiting call occupies, which does not include its values. */
 export function estimateHeapBytes(operation: Operation): number {
   const layersBytes = operation.kind === "txn" ? overheadBytes.transaction : 0;
-  return overheadBytes.call + layersBytes + sumOverParts(operation, heapBytesOf);
+  const callersBytes = operation.kind === "publish" ? operation.count * overheadBytes.message : 0;
+  return overheadBytes.call + layersBytes + callersBytes + sumOverParts(operation, heapBytesOf);
 }
 
 /** Returns the size of the keys and values in an operation. */

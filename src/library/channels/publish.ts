@@ -1,19 +1,16 @@
 /** Implements `Boat.publish`, and checks the names of channels. */
 
-import { channelLevel } from "../../machine/feature-level.ts";
 import { channelKeyOf } from "../../operations/channel-keys.ts";
-import { type Operation, putOperation } from "../../operations/command.ts";
 import { type Argument, argumentError, checkOptions, tooLongError } from "../arguments.ts";
 import { withStackOfCall } from "../call-stack.ts";
-import { type CallOptions, type Calls, callOptions, type SendOptions } from "../calls.ts";
+import { type CallOptions, type Calls, callOptions } from "../calls.ts";
 import { encodeBound, encodeKey, encodeValue, isLongerThan, type Value } from "../entry.ts";
-import { replyError } from "../errors.ts";
+import { copyError } from "../errors.ts";
+import { isTraced, traced } from "../tracing.ts";
+import type { MessageJoiner } from "./joiner.ts";
 
 /** The limit includes the namespace. A message repeats the name, and must still fit in a request. */
 const nameBytesMax = 4096;
-
-/** Below this level, the store would accept a message, but no watch would report it. */
-const atChannelLevel: SendOptions = { levelMin: channelLevel };
 
 /**
  * @internal Validates a channel's name or a prefix of names, and returns it as a binary string that
@@ -32,25 +29,33 @@ export function encodeChannel(namespace: string, name: string, argument: Argumen
 type Publication = { readonly namespace: string; readonly channel: string; readonly value: Value };
 
 /** @internal */
-export async function publish(
-  calls: Calls,
+export function publish(
+  { calls, joiner }: { readonly calls: Calls; readonly joiner: MessageJoiner },
   { namespace, channel, value }: Publication,
   options: CallOptions,
 ): Promise<void> {
   const call = "publish";
-  const key = channelKeyOf(encodeChannel(namespace, channel, { call, name: "channel" }));
-  const put = putOperation(key, encodeValue(value, { call, name: "message" }));
-  const operation: Operation = {
-    kind: "txn",
-    compare: { kind: "and", operands: [] },
-    success: [put, { kind: "delete", key }],
-    failure: [],
-  };
-  checkOptions(options, callOptions, call);
   try {
-    const { reply } = await calls.send(operation, options, atChannelLevel);
-    if (reply.kind !== "transacted") throw replyError(reply, operation);
+    const key = channelKeyOf(encodeChannel(namespace, channel, { call, name: "channel" }));
+    const message = encodeValue(value, { call, name: "message" });
+    checkOptions(options, callOptions, call);
+    calls.checkCall(options);
+    const add = (): Promise<void> => joiner.add(key, message, options);
+    // The trace does not depend on the feature level, or on which messages share a write.
+    return withOwnError(isTraced() ? traced("txn", "", add) : add());
   } catch (error) {
-    throw withStackOfCall(error);
+    return Promise.reject(error);
+  }
+}
+
+/**
+ * The messages of a write share its error, but each call needs its own stack trace. This function is
+ * apart from `publish`, because a suspended function keeps all of its variables in memory.
+ */
+async function withOwnError(write: Promise<void>): Promise<void> {
+  try {
+    await write;
+  } catch (error) {
+    throw withStackOfCall(copyError(error));
   }
 }

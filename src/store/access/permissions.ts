@@ -64,6 +64,7 @@ export function authorize(check: Check, operation: Operation): Denial | null {
     case "sizes":
       return checkKeys(actor, "read", rangeInterval(operation));
     case "delete":
+    case "publish":
       return checkKeys(actor, "write", keyInterval(operation.key));
     case "delete-range":
       return checkKeys(actor, "write", rangeInterval(operation));

@@ -126,6 +126,7 @@ export function keysRevealedBy(operation: Operation): Keys {
     case "lease-keys":
     case "noop":
       return withPrefix("");
+    case "publish":
     case "abort":
     case "lease-grant":
     case "lease-revoke":

@@ -12,7 +12,6 @@ import {
   isInRange,
   type KeyRange,
   type KeyVersion,
-  type LeaseId,
   type ListOperation,
   noLease,
   type Reply,
@@ -26,7 +25,7 @@ import { attachKey, createLeases, detachKey } from "../leases/leases.ts";
 import { QueueTable } from "../queues/queue-table.ts";
 import { deletionBytes, tombstoneBytes, unboundedDeletionBytesMax } from "../space/tombstones.ts";
 import type { SizedKeys } from "../space/usage.ts";
-import { KeyTable } from "./key-table.ts";
+import { KeyTable, type WriteOptions } from "./key-table.ts";
 import { Slices } from "./slices.ts";
 
 export type Keyspace = SizedKeys & { slices: Slices };
@@ -57,7 +56,7 @@ export function putValue(
   store: Keyspace,
   key: string,
   value: Uint8Array,
-  { revision, lease }: { readonly revision: Revision; readonly lease: LeaseId },
+  { revision, lease, joinedCount }: Pick<WriteOptions, "revision" | "lease" | "joinedCount">,
 ): void {
   const { keys, leases } = store;
   const { size } = keys;
@@ -65,7 +64,13 @@ export function putValue(
   const hasTtl = lease !== noLease && owner === undefined;
   const expiresAt = hasTtl ? keys.expiryOf(lease) : undefined;
   store.queues.beforeWrite(key, value);
-  const previous = keys.put(key, value, { revision, lease, leaseTag: owner?.tag, expiresAt });
+  const previous = keys.put(key, value, {
+    revision,
+    lease,
+    leaseTag: owner?.tag,
+    expiresAt,
+    joinedCount,
+  });
   if (keys.size > size) store.keyLengths += key.length;
   if (owner !== undefined) attachKey(leases, owner, key);
   if (hasTtl) leases.ttls.attach(lease, key);

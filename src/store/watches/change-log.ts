@@ -6,6 +6,7 @@
  */
 import { nextRevision, previousRevision, type Revision } from "../../base/ids.ts";
 import type { KeyVersion } from "../../operations/command.ts";
+import { splitChange } from "../../operations/joined-messages.ts";
 import { watchEventBytesMax } from "../../operations/watch-messages.ts";
 import type { KeyTable } from "../keys/key-table.ts";
 
@@ -26,6 +27,8 @@ export type PartRequest = {
   readonly position: number;
   readonly changesMax: number;
   readonly bytesMax: number;
+  /** If false, joined messages are split. They still have one position, and stay in one part. */
+  readonly takesJoined: boolean;
 };
 
 /**
@@ -144,8 +147,10 @@ export class ChangeLog {
       if (!isWanted(key)) continue;
       if (kept === null && table.isStubAt(at)) continue;
       const change = kept?.changes[at] ?? table.changeAt(at);
-      changes.push(change);
-      bytes += watchEventBytesMax(change);
+      for (const event of part.takesJoined ? [change] : splitChange(change)) {
+        changes.push(event);
+        bytes += watchEventBytesMax(event);
+      }
     }
   }
 

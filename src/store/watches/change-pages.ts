@@ -4,8 +4,10 @@
  * Second, watch events do not include lease TTLs.
  */
 
+import { emptyBytes } from "../../base/bytes.ts";
 import { minRevision, noRevision, previousRevision } from "../../base/ids.ts";
 import { type KeyVersion, noLease, storeLimits } from "../../operations/command.ts";
+import { isJoined } from "../../operations/joined-messages.ts";
 import { changePageSchema } from "../../operations/watch-messages.ts";
 import type { BackupAnswer, ChangesQuery } from "../../protocol/backup-messages.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
@@ -36,7 +38,7 @@ export function readChangePage({ keys, leases }: Keyspace, query: ChangesQuery):
     for (let left = query.skip; left > 0 && at < keys.changesEnd; at++) if (!isOmitted(at)) left--;
   for (; at < keys.changesEnd && keys.revisionAt(at) <= to; at++) {
     if (isOmitted(at)) continue;
-    const change = keys.isStubAt(at) ? asDeletion(keys.changeAt(at)) : keys.changeAt(at);
+    const change = changeForBackup(keys, at);
     bytes += storeLimits.changeHeaderBytes + change.key.length + (change.value?.length ?? 0);
     const isFull = bytes > pageLimits.bytesMax || items.length >= pageLimits.changesMax;
     if (isFull && items.length > 0) {
@@ -52,6 +54,15 @@ export function readChangePage({ keys, leases }: Keyspace, query: ChangesQuery):
     items.map(({ lease }) => lease),
   );
   return { kind: "data", bytes: changePageSchema.encode({ to, leases: ttls, items }) };
+}
+
+function changeForBackup(keys: Keyspace["keys"], position: number): KeyVersion {
+  const change = keys.changeAt(position);
+  if (keys.isStubAt(position)) return asDeletion(change);
+  if (!isJoined(change)) return change;
+  // A backup of any release drops a message, and learns from its version whether the key existed
+  // before (backup/messages.ts). Joined messages therefore pass as a single, empty one.
+  return { ...change, value: emptyBytes, version: keys.growthAt(position) === 1 ? 1 : 2 };
 }
 
 /**

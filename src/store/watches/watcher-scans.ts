@@ -23,6 +23,8 @@ import { PackedFilters, packedFiltersMin } from "./packed-filters.ts";
 import { TurnShare } from "./turn-share.ts";
 import type { Watcher } from "./watcher.ts";
 
+export type PartLimits = Omit<PartRequest, "takesJoined">;
+
 export class WatcherScans {
   /** Limits the work of each turn, both for the scans and for sending what they have found. */
   readonly share: TurnShare;
@@ -151,9 +153,10 @@ export class WatcherScans {
   changesFor(
     watcher: Watcher,
     revision: Revision,
-    part: PartRequest,
+    limits: PartLimits,
     onRead: () => void,
   ): RevisionPart {
+    const part = { ...limits, takesJoined: watcher.takesJoined };
     return this.#log.changesAt(revision, part, (key) => {
       onRead();
       if (watcher.filters instanceof PackedFilters) return watcher.filters.selects(key);

@@ -41,10 +41,9 @@ import type { ReadWindows } from "../caches/read-windows.ts";
 import type { KeyTable } from "../keys/key-table.ts";
 import type { Store } from "../store.ts";
 import { withTimeOfChange } from "../time/revision-times.ts";
-import type { PartRequest } from "./change-log.ts";
 import { decodeWatchFilters, type FilterList } from "./filter-list.ts";
 import { type InflightTotal, Watcher } from "./watcher.ts";
-import { WatcherScans } from "./watcher-scans.ts";
+import { type PartLimits, WatcherScans } from "./watcher-scans.ts";
 
 /**
  * A batch of events for one watcher. `count` is the number of queued revisions that the batch
@@ -67,7 +66,7 @@ type Host = ServiceHost<{
 export class WatcherGroup implements MachineService {
   readonly #host: Host;
   readonly #keptBytesMax: number;
-  readonly #firstPart: PartRequest;
+  readonly #firstPart: PartLimits;
   readonly #watchers = new Map<string, Watcher>();
   /** The scans that all watchers share, or null while there are no watchers. */
   #scans: WatcherScans | null = null;

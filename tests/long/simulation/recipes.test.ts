@@ -4,6 +4,7 @@
  */
 import { expect, test } from "bun:test";
 import { lacksRelease } from "../../support/harness/skip.ts";
+import { runBursts } from "../../support/model/bursts.ts";
 import { drawOutage, runOutage } from "../../support/model/outage.ts";
 import { drawProgram } from "../../support/model/programs/draw.ts";
 import { features, featuresIn, ownFeatures, Pairs } from "../../support/model/programs/features.ts";
@@ -46,6 +47,16 @@ test("an outage in a full store leaves no job running and counts no crash", asyn
     : await loadRelease().then(releasedBuild);
   for (const seed of [2, 3, 4, 5, 7, 10])
     expect(runOutage(drawOutage(seed), released), `seed ${seed}`).toBeNull();
+});
+
+test("bursts of messages reach the subscribers and watches of both releases", async () => {
+  const released = lacksRelease(latestRelease)
+    ? undefined
+    : await loadRelease().then(releasedBuild);
+  const runs = [1, 2, 3].map((seed) => runBursts(seed, released));
+  expect(runs.map(({ failure }) => failure)).toEqual([null, null, null]);
+  for (const name of Object.keys(runs[0].counts))
+    expect(Math.max(...runs.map(({ counts }) => counts[name])), name).toBeGreaterThan(0);
 });
 
 const seeds = [1, 2, 3, 18];

@@ -27,6 +27,24 @@ test("subscribers get the new messages of their channel once, and in the same or
     );
 });
 
+test.simulated("a burst shares a few revisions, and a watch still gets each message", async (t) => {
+  t.newFeature("messages are joined at feature level 11");
+  const [seen, watch] = [
+    await listen(t.other, "news"),
+    t.other.watch({ prefix: "~boat-channel/" }),
+  ];
+  await watch.ready;
+  const texts = times(300, String);
+  await t.boat.publish("other", "");
+  await Promise.all(texts.map((text) => t.boat.publish("news", text)));
+  const puts = [];
+  for await (const change of watch)
+    if (change.type === "put" && change.key.endsWith("news/") && puts.push(change) === 300) break;
+  expect(puts.map((put) => put.text())).toEqual(texts);
+  expect(new Set(puts.map(({ revision }) => revision)).size).toBeLessThan(10);
+  await t.within(100, () => expect(seen).toEqual(texts.map((text) => `news ${text}`)));
+});
+
 test("a message can be binary, empty, text or JSON, and as large as a value", async (t) => {
   const got = [];
   await t.other.subscribe("ü", (message) => got.push(message));

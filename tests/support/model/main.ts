@@ -1,7 +1,8 @@
 /**
  * `bun run verify recipes`: runs the library in the simulator with many seeds. Most seeds generate
  * a short program that is checked against a model (programs/). A few generate a concurrent run
- * (world.ts), an outage in a full store (outage.ts) or coalescing jobs under faults (coalescing.ts).
+ * (world.ts), an outage in a full store (outage.ts), or coalescing jobs (coalescing.ts) or bursts of
+ * messages (bursts.ts) under faults.
  */
 import { readFileSync } from "node:fs";
 import {
@@ -13,6 +14,7 @@ import {
 } from "../../../scripts/shared/command-line.ts";
 import { say } from "../../../scripts/shared/programs.ts";
 import { hasRelease } from "../../../scripts/shared/releases.ts";
+import { runBursts } from "./bursts.ts";
 import { runCoalescing } from "./coalescing.ts";
 import { drawOutage, runOutage } from "./outage.ts";
 import { drawProgram } from "./programs/draw.ts";
@@ -30,7 +32,10 @@ manual. Exit code 1: a seed fails, or two features never met.`,
   flags: {
     first: integer("first seed (default: a random one)"),
     seeds: integer("number of seeds", { default: 1000 }),
-    only: choice(["programs", "concurrent", "outages", "coalescing"], "give every seed this shape"),
+    only: choice(
+      ["programs", "concurrent", "outages", "coalescing", "bursts"],
+      "give every seed this shape",
+    ),
     bail: toggle("stop at the first seed that fails"),
     pairs: toggle("print how often each pair of features met, not only the rarest"),
     replay: text("FILE", "run the program in this file, and print its steps and replies"),
@@ -41,6 +46,7 @@ manual. Exit code 1: a seed fails, or two features never met.`,
 const seedsPerConcurrentRun = 250;
 const seedsPerOutage = 100;
 const seedsPerCoalescingRun = 100;
+const seedsPerBurstRun = 100;
 /**
  * The number of runs at which coverage is enforced: every pair of features must have been exercised
  * together, and every counted situation must have occurred.
@@ -117,7 +123,15 @@ function runCoalescingOf(seed: number): boolean {
   return failure === null;
 }
 
+function runBurstsOf(seed: number): boolean {
+  const { failure } = runBursts(seed, hasReleasedWorkers ? releasedBuild() : undefined);
+  if (failure !== null) print(`seed ${seed} of --only bursts: ${describe(failure)}`);
+  return failure === null;
+}
+
 function runSeed(seed: number): boolean {
+  const hasBursts = flags.only === undefined && seed % seedsPerBurstRun === 3;
+  if (flags.only === "bursts" || hasBursts) return runBurstsOf(seed);
   const coalesces = flags.only === undefined && seed % seedsPerCoalescingRun === 2;
   if (flags.only === "coalescing" || coalesces) return runCoalescingOf(seed);
   const isOutage = flags.only === undefined && seed % seedsPerOutage === 1;

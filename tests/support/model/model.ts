@@ -11,6 +11,7 @@ import { StoreMachine } from "../../../src/store/machine.ts";
 import { createStore } from "../../../src/store/store.ts";
 import { realTime } from "../../../src/store/time/clock.ts";
 import type { MachineModel } from "../simulator/checkers/committed-log.ts";
+import { splitJoined } from "../simulator/checkers/store-model.ts";
 import type { SimulationPlan } from "../simulator/plan.ts";
 import { check, isJobKey, JobsModel, queuePrefix } from "./jobs-model.ts";
 
@@ -80,7 +81,7 @@ export class RecipesModel implements MachineModel {
     const { hash } = this.#machine;
     if (hash !== this.#hashes.at(-1)!.hash) this.#hashes.push({ index: entry.index, hash });
     if (keys.revision === before) return;
-    this.#readMessage();
+    this.#readMessages();
     const changes = this.#readChanges();
     const accounts = this.keys("app/bank/").map((key) => [key.slice(4), this.textOf(key)]);
     const text = accounts.map((account) => account.join("=")).join();
@@ -102,16 +103,21 @@ export class RecipesModel implements MachineModel {
     return this.#machine.store.level >= 9;
   }
 
-  /** Records the latest revision's message, if it has one. */
-  #readMessage(): void {
+  /** Records the latest revision's messages, if it has any. */
+  #readMessages(): void {
     const { keys } = this.#machine.store;
     const at = keys.changesEnd - 2;
     if (at < keys.findChange(previousRevision(keys.revision))) return;
-    const { key, value } = keys.changeAt(at);
+    const put = keys.changeAt(at);
+    const { key } = put;
     const channel = /^~boat-channel\/app\/(.*)\/$/.exec(key)?.[1];
     if (channel === undefined) return;
     check(!keys.has(key), `a message has left the key ${key} behind`);
-    const id = new TextDecoder().decode(value!).trim();
+    for (const { value } of splitJoined(put, put.version))
+      if (value !== null) this.#addMessage(channel, new TextDecoder().decode(value).trim());
+  }
+
+  #addMessage(channel: string, id: string): void {
     const [publisher, number] = id.split(" ");
     const isSame = (one: LoggedMessage) =>
       one.channel === channel && one.id.startsWith(`${publisher} `);

@@ -140,6 +140,9 @@ export const coverageCounters = {
   "writes-above-quota":
     "writes that were accepted above the quota, because they do not grow the store",
   messages: "messages published on a channel",
+  "joined-writes": "writes that joined several messages",
+  "joined-writes-watched": "joined writes that a watch received whole",
+  "watches-resumed-in-a-joined-write": "watches resumed at a cursor between joined messages",
   evictions: "cache entries evicted for the store's quota or the caches' share",
   "evictions-for-named-key": "cache entries evicted for the quota of a named key",
   "evictions-for-lower-quota": "cache entries evicted because the quota fell",

@@ -1,8 +1,10 @@
 /** Tests the output formats and flags of `inspect` on intact logs. */
 import { describe, expect, test } from "bun:test";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { runCommandLine } from "../../../src/cli/run.ts";
+import { joinMessages } from "../../../src/operations/joined-messages.ts";
 import {
   Folder,
   inspect,
@@ -69,6 +71,19 @@ describe("the list of records", () => {
       expected: "red",
       value: "black",
     });
+  });
+
+  test("shows each of the messages that share a write", async () => {
+    const key = "~boat-channel/news/";
+    const joined = joinMessages([encodeUtf8("one"), encodeUtf8("two")]);
+    using folder = Folder.of(
+      new LogWriter()
+        .enterTerm(1, 1)
+        .write(["leader", register, { kind: "publish", key, ...joined }]),
+    );
+    const record = (await jsonOf(folder, "data/node1.log")).find(({ op }) => op === "publish");
+    expect(record).toMatchObject({ key, messages: ["one", "two"] });
+    expect(record.command).toContain(`(publish "${key}" "one" "two")`);
   });
 
   test("prints keys and values that are not UTF-8 as base64 in JSON and as hex in s-expressions", async () => {

@@ -14,7 +14,7 @@ const operations = await fc.sample(anyOperation, { numRuns: 2000, seed: 1 });
 const generatedElsewhere = [
   ...["schedule", "take", "admit", "sweep", "queue-query", "sizes", "time", "abort"],
   ...["access", "access-read", "identity", "restore-begin", "restore-end", "keep-history"],
-  "cache-check",
+  ...["cache-check", "publish"],
 ];
 
 test("arbitrary.ts generates every kind of operation", () => {
@@ -48,5 +48,5 @@ test("a write that carries a value stores that value or keeps the old one", () =
     (operation) => "key" in operation && "value" in operation,
   );
   const kinds = [...new Set(withValue.map(({ kind }) => kind))].sort();
-  expect(kinds, advice).toEqual(["cas", "put", "update"]);
+  expect(kinds, advice).toEqual(["cas", "publish", "put", "update"]);
 });

@@ -1,12 +1,23 @@
-/** Tests what the store records for a transaction that puts and deletes a channel's key. */
+/** Tests what the store records for a message, and for a write that joins several. */
 
 import { expect, test } from "bun:test";
+import * as fc from "fast-check";
+import { MessageFilter } from "../../../src/backup/messages.ts";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { channelKeyOf } from "../../../src/operations/channel-keys.ts";
 import { getOperation, storeLimits } from "../../../src/operations/command.ts";
-import { watcherLimits } from "../../../src/operations/watch-messages.ts";
+import { decodeCommand, encodeCommand } from "../../../src/operations/encoding.ts";
+import {
+  joinLimits,
+  joinMessages,
+  splitChange,
+  splitMessages,
+} from "../../../src/operations/joined-messages.ts";
+import { levelOfOperation } from "../../../src/operations/levels.ts";
+import { changePageSchema, watcherLimits } from "../../../src/operations/watch-messages.ts";
 import { readStore } from "../../../src/store/store.ts";
 import { ChangeLog } from "../../../src/store/watches/change-log.ts";
+import { readChangePage } from "../../../src/store/watches/change-pages.ts";
 import { put, SessionStore } from "./session-store.ts";
 
 const key = channelKeyOf("news");
@@ -20,9 +31,9 @@ const txn = (...success) => ({
 const message = (bytes, options?) => txn(put(key, bytes, options), remove(key));
 
 /** Returns the first part of the latest revision, with the length of each value. */
-function lastPart({ store: { keys } }: SessionStore) {
+function lastPart({ store: { keys } }: SessionStore, takesJoined = false) {
   const log = new ChangeLog(keys, { isNeeded: () => true, keptBytesMax: 0 });
-  const part = { position: 0, changesMax: 100, bytesMax: watcherLimits.partBytesMax };
+  const part = { position: 0, changesMax: 100, bytesMax: watcherLimits.partBytesMax, takesJoined };
   const { changes, next } = log.changesAt(keys.revision, part, () => true);
   return { lengths: changes.map(({ value }) => value?.length ?? null), next };
 }
@@ -92,4 +103,102 @@ test("messages count toward the size limit of a revision", () => {
     "transacted",
     "range-too-large",
   ]);
+});
+
+const publish = (...lengths: number[]) => ({
+  kind: "publish",
+  key,
+  ...joinMessages(lengths.map((length) => new Uint8Array(length))),
+});
+
+test("joined messages are two changes, which a watcher gets whole or split, even after a restart", () => {
+  const bench = new SessionStore();
+  bench.write(publish(3, 0, 5));
+  for (const _ of ["before", "after"]) {
+    expect(lastPart(bench).lengths).toEqual([3, null, 0, null, 5, null]);
+    expect(lastPart(bench, true).lengths).toEqual([16, null]);
+    expect(bench.store.keys.size).toBe(0);
+    bench.restart();
+  }
+  expect(levelOfOperation(publish(1))).toBe(11);
+});
+
+test("no message or value passes for joined messages, whatever its bytes and its key's past", () => {
+  const [bench, { value }] = [new SessionStore(), publish(1, 2)];
+  const write = { ...put(key, 0), value };
+  for (const operation of [{ kind: "publish", key, count: 1, value }, txn(write, remove(key))])
+    for (const earlier of [[], [write], [write, write]]) {
+      for (const one of earlier) {
+        bench.write(one);
+        expect(lastPart(bench).lengths).toEqual([7]);
+      }
+      bench.write(operation);
+      expect(lastPart(bench).lengths).toEqual([7, null]);
+    }
+  bench.write(write);
+  bench.write(publish(1, 2));
+  expect(lastPart(bench).lengths).toEqual([1, null, 2, null]);
+});
+
+test("a node decodes only well-formed messages of a channel, within the limits", () => {
+  const isAccepted = (operation) =>
+    decodeCommand(
+      encodeCommand({ kind: "request", session: 1, sequence: 1, acknowledged: 0, operation }),
+    ) !== null;
+  const { messagesMax, bytesMax } = joinLimits;
+  const fitting = bytesMax - 2 * key.length;
+  const most = Array(messagesMax).fill(0);
+  const valid = [publish(storeLimits.valueBytesMax), publish(...most), publish(fitting, 0)];
+  const invalid = [
+    publish(...most, 0),
+    publish(fitting, 1),
+    { ...publish(1), key: "news" },
+    { ...publish(1), count: 0 },
+    { ...publish(3), count: 2 },
+    { ...publish(1), count: 2, value: Uint8Array.of(2, 0, 0, 0, 7) },
+    txn(publish(1)),
+  ];
+  expect(valid.map(isAccepted)).not.toContain(false);
+  expect(invalid.map(isAccepted)).not.toContain(true);
+});
+
+test("any bytes either split into their messages, or stay one change", () => {
+  const lengths = fc.uint8Array({ max: 1, maxLength: 40 });
+  fc.assert(
+    fc.property(fc.nat(5), fc.oneof(lengths, fc.uint8Array()), (count, value) => {
+      const messages = splitMessages(key, { count, value });
+      if (messages !== null) expect(joinMessages(messages)).toEqual({ count, value });
+      const change = { key, value, version: count, created: 2, revision: 2, lease: 0 };
+      expect(splitChange(change)).toHaveLength(2 * (messages?.length ?? 1) - 1);
+    }),
+  );
+});
+
+test("a key's history lists joined messages one by one, and keeps them on one page if it can", () => {
+  const bench = new SessionStore();
+  const { revision } = bench.write(publish(1, 2));
+  bench.write(publish(3));
+  const page = (limit, before = 0) => {
+    const { items, hasMore } = readStore(bench.store, { kind: "history", key, before, limit });
+    return [...items.map(({ value }) => value?.length ?? "-"), hasMore].join(" ");
+  };
+  expect([6, 5, 3].map((limit) => page(limit))).toEqual([
+    "- 3 - 2 - 1 false",
+    "- 3 true",
+    "- 3 true",
+  ]);
+  expect([4, 2].map((limit) => page(limit, revision + 1))).toEqual(["- 2 - 1 false", "- 2 true"]);
+});
+
+test("a backup saves nothing of joined messages, except that they removed a value", () => {
+  const bench = new SessionStore();
+  const saved = () => {
+    const { revision } = bench.write(publish(1, 2, 3));
+    const query = { kind: "changes", from: revision, to: revision, skip: 0 };
+    const { items } = changePageSchema.decode(readChangePage(bench.store, query).bytes);
+    return new MessageFilter().filter(items, false).map(({ value }) => value);
+  };
+  expect(saved()).toEqual([]);
+  bench.write(put(key, 1));
+  expect(saved()).toEqual([null]);
 });

@@ -281,6 +281,7 @@ function effectOf(
       if (reply.kind !== "identity") return null;
       return { lines: [formatIdentity(reply.identity)], data: identityJson(reply.identity) };
     case "cache-check":
+    case "publish":
     case "restore-begin":
     case "restore-end":
     case "history":

@@ -9,6 +9,7 @@ import { bytesJson, keyJson } from "../../../base/bytes.ts";
 import { formatClusterId } from "../../../base/ids.ts";
 import { formatSexp, list, type Sexp, type SexpList, tagged } from "../../../base/sexpr.ts";
 import type { StoreCommand } from "../../../operations/command.ts";
+import { splitMessages } from "../../../operations/joined-messages.ts";
 import { commandToSexp, replyToSexp } from "../../../operations/sexpr.ts";
 import type { Entry } from "../../../raft/types.ts";
 import { describeConfiguration } from "../../../replica/raft-status.ts";
@@ -134,6 +135,10 @@ function commandParameters(command: StoreCommand | null): object {
   const fields = "author" in all ? { ...all, author: all.author?.name } : all;
   if (!("operation" in fields)) return { op, ...fields };
   const { operation, ...request } = fields;
+  if (operation.kind === "publish") {
+    const { key } = operation;
+    return { op, key, messages: splitMessages(key, operation), ...request };
+  }
   const { kind: __, ...parameters } = operation;
   return { op, ...parameters, ...request };
 }

@@ -8,7 +8,7 @@ import { Destination, type DestinationOptions } from "../../../../src/backup/des
 import { restoreBackup } from "../../../../src/backup/restore/restore.ts";
 import type { BackupTarget } from "../../../../src/backup/target.ts";
 import type { Clock } from "../../../../src/base/clock.ts";
-import { featureLevel } from "../../../../src/base/ids.ts";
+import { addMs, featureLevel } from "../../../../src/base/ids.ts";
 import {
   Client,
   type ClientMachine,
@@ -16,6 +16,7 @@ import {
 } from "../../../../src/connection/client.ts";
 import { Connection } from "../../../../src/connection/connection.ts";
 import type { Boat } from "../../../../src/index.ts";
+import { latestLevel } from "../../../../src/machine/feature-level.ts";
 import { chooseStoreId } from "../../../../src/operations/revision-jump.ts";
 import { defaultPacking } from "../../../../src/raft/log.ts";
 import { defaultRaftTiming } from "../../../../src/raft/state.ts";
@@ -217,6 +218,16 @@ export class Testbed {
     leader?.crash(this.cluster.random);
     this.advance(200);
     leader?.start();
+  }
+
+  /** Asks the leader to raise the feature level, as `cluster upgrade` does. The request can fail. */
+  requestUpgrade(): void {
+    const query = { kind: "admin", command: { kind: "upgrade", level: latestLevel } } as const;
+    const [leader = this.servers[0]!] = this.cluster.leadersByTerm();
+    const address = this.cluster.addressOf(leader.id);
+    const client = this.await(Client.open(this.#targetOf(this.addMachine(), null)));
+    this.await(client.submitToNode({ address, query, deadline: addMs(client.now, 1000) }));
+    client.close();
   }
 
   /** Holds back all datagrams to the machine for `ms`, then delivers them. */

@@ -149,6 +149,8 @@ export class StoreModel {
   readonly #namedKeys = new Map<string, NamedKey>();
   /** The named key that sent the current command. */
   #sender: NamedKey | undefined;
+  /** The puts that hold several messages, with their number. */
+  readonly #joinedCounts = new Map<Version, number>();
   readonly #authors = new Map<Version, string>();
   /** The store size above which the reserve (extra space beyond the quota) starts. */
   #reserveBase = Number.POSITIVE_INFINITY;
@@ -924,7 +926,7 @@ export class StoreModel {
           revision >= range.from && revision <= range.to && key.startsWith(prefix),
       )
       .sort((a, b) => a.revision - b.revision || (a.key < b.key ? -1 : 1))
-      .map(withoutIndex);
+      .flatMap((change) => splitJoined(withoutIndex(change), this.#joinedCounts.get(change) ?? 1));
   }
 
   #register(index: LogIndex, time: Millis): Reply {
@@ -1074,6 +1076,7 @@ export class StoreModel {
     if (operation.kind === "access") return this.#changeAccess(operation.change);
     assert(!isTimedStep(operation), "timed steps have a simulation of their own");
     assert(operation.kind !== "sweep", "queues have a simulation of their own");
+    if (operation.kind === "publish") return this.#publish(index, operation);
     const { key } = operation;
     const held = this.#valueAt(key, index);
     const revision = held?.revision ?? noRevision;
@@ -1155,6 +1158,15 @@ export class StoreModel {
       created === null ? named : this.leases.grant({ id: 0, origin: "put", ...created }, at);
     this.#change(index, key, { value, lease });
     return { kind: "written", revision: next, lease };
+  }
+
+  #publish(index: LogIndex, { key, count, value }: Extract<Operation, { kind: "publish" }>): Reply {
+    assert(this.level >= 11, "messages are joined only at level 11");
+    this.#change(index, key, { value, lease: 0 });
+    if (count > 1) this.#joinedCounts.set(this.#changes.at(-1)!, count);
+    this.#change(index, key, null);
+    this.#coverage.add(count > 1 ? "joined-writes" : "messages");
+    return { kind: "transacted", revision: this.revision, branch: "then", replies: [] };
   }
 
   #writeLease(
@@ -1314,6 +1326,22 @@ const dataBytesOf = (jobs: readonly JobWithData[]): number => sum(jobs.map((job)
 const noLeaseForEntry: Reply = { kind: "lease-limit", of: "keys" };
 
 const withoutIndex = ({ index: _, ...version }: Version): KeyVersion => version;
+
+/** Returns a put for each of the `count` messages in a change, with deletes between them. */
+export function splitJoined(change: KeyVersion, count: number): readonly KeyVersion[] {
+  if (count === 1) return [change];
+  const bytes = Buffer.from(change.value!);
+  const deletion = { ...change, value: null, created: noRevision, version: 0 };
+  let end = 4 * (count - 1);
+  return Array.from({ length: count }, (_, at) => {
+    const begin = end;
+    end = at === count - 1 ? bytes.length : end + bytes.readUInt32LE(4 * at);
+    const value = new Uint8Array(bytes.subarray(begin, end));
+    return [deletion, { ...change, value, created: change.revision, version: 1 }];
+  })
+    .flat()
+    .slice(1);
+}
 
 const onlyReads = (operation: Operation): boolean =>
   isReadOperation(operation) ||

@@ -32,6 +32,7 @@ import { bernoulli, pickWeighted, randomFraction } from "../chance.ts";
 import type { RequestRecord } from "../checkers/oracle.ts";
 import type { StoreWorld } from "../store-world.ts";
 import { CacheRequests } from "./caches.ts";
+import { drawPublication } from "./messages.ts";
 
 export type DrawnRequest = {
   readonly operation: Operation;
@@ -87,6 +88,7 @@ export class RequestGenerator {
   readonly #cacheRandom: Random;
   readonly #caches: CacheRequests;
   readonly #delayRandom: Random;
+  readonly #messageRandom: Random;
   /** The key of the latest delayed job. */
   #jobKey = jobKeyOf(0);
 
@@ -98,6 +100,7 @@ export class RequestGenerator {
     this.#importRandom = world.randomStream("imports");
     this.#cacheRandom = world.randomStream("caches");
     this.#delayRandom = world.randomStream("delays");
+    this.#messageRandom = world.randomStream("messages");
     this.#caches = new CacheRequests(world.storeModel, {
       caches: this.#cacheRandom,
       jobs: world.randomStream("completed jobs"),
@@ -132,6 +135,8 @@ export class RequestGenerator {
     const { caches, leases, mix, timing } = this.#world.plan;
     const linearizable = (operation: Operation) =>
       ({ operation, consistency: "linearizable" }) as const;
+    if (this.#world.storeModel.level >= 11 && this.#messageRandom.below(12) === 0)
+      return linearizable(drawPublication(this.#messageRandom));
     const usesCaches = caches.startsEarly || this.#world.storeModel.hasCaches;
     if (usesCaches && this.#cacheRandom.below(100) < caches.percent) {
       const consistency = pick(this.#cacheRandom, ["linearizable", "anywhere"] as const);

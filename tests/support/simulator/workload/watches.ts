@@ -5,7 +5,8 @@
  *
  * A consumer stops at random changes, even in the middle of a transaction, and resumes from its
  * cursor in the same process or a new one. A mirror lists its keys and then watches them, and must
- * match the store at every revision.
+ * match the store at every revision. Some watches take joined messages whole, as subscribers do, and
+ * the others ask for them as the previous release does.
  */
 
 import { must } from "../../../../src/base/assert.ts";
@@ -35,7 +36,7 @@ import { withoutTimes } from "../../../../src/operations/key-timestamps.ts";
 import type { SimClient, SimWatch } from "../../../../src/simulator/client.ts";
 import { pick } from "../../../../src/simulator/distributions.ts";
 import { Violation } from "../checkers/invariants.ts";
-import { valuesEqual } from "../checkers/store-model.ts";
+import { splitJoined, valuesEqual } from "../checkers/store-model.ts";
 import type { StoreWorld } from "../store-world.ts";
 
 type Process = { client: SimClient; readonly consumers: Consumer[] };
@@ -45,6 +46,7 @@ type Consumer = {
   readonly owner: Process;
   readonly filter: KeyFilter;
   readonly readDelayMs: number;
+  readonly takesJoined: boolean;
   /** The current watch, or null while a mirror is listing its keys. */
   watch: SimWatch | null;
   /** The position at which the consumer's next watch starts. */
@@ -69,14 +71,21 @@ const filters: readonly KeyFilter[] = [
   ...["key-1", "count-1", "key-"].map((prefix) => ({ prefix, isExact: true })),
 ];
 
+const channelFilters: readonly KeyFilter[] = [
+  { prefix: "~boat-channel/", isExact: false },
+  { prefix: "~boat-channel/news/", isExact: true },
+];
+
 export class WatchWorkload {
   readonly #world: StoreWorld;
   readonly #random: Random;
+  readonly #messageRandom: Random;
   readonly #processes: Process[] = [];
 
   constructor(world: StoreWorld) {
     this.#world = world;
     this.#random = world.randomStream("watchers");
+    this.#messageRandom = world.randomStream("watchers of messages");
     for (let count = this.#random.below(3); count > 0; count--) {
       const owner: Process = { client: world.cluster.client(), consumers: [] };
       this.#processes.push(owner);
@@ -119,7 +128,8 @@ export class WatchWorkload {
 
   #add(owner: Process): void {
     const random = this.#random;
-    const filter = pick(random, filters);
+    const drawn = pick(random, filters);
+    const filter = pick(this.#messageRandom, [drawn, drawn, drawn, ...channelFilters]);
     const from = toRevision(random.below(2) === 0 ? 1 : between(random, { min: 1, max: 60 }));
     const isMirror = !filter.isExact && random.below(3) === 0;
     const consumer: Consumer = {
@@ -127,6 +137,7 @@ export class WatchWorkload {
       owner,
       filter,
       readDelayMs: random.below(3) === 0 ? between(random, { min: 1, max: 3000 }) : 0,
+      takesJoined: this.#messageRandom.below(2) === 0,
       watch: null,
       start: { from, seen: null },
       consumed: [],
@@ -140,20 +151,28 @@ export class WatchWorkload {
   }
 
   #open(consumer: Consumer): void {
-    const { filter, readDelayMs, start } = consumer;
+    const { filter, readDelayMs, takesJoined, start } = consumer;
     consumer.startsLater = start.from - 1 > this.#world.storeModel.revision;
     consumer.store = null;
     consumer.watch = consumer.owner.client.watch(
-      { ...filter, from: start.from, reportsProgress: true },
+      { ...filter, from: start.from, reportsProgress: true, takesJoined },
       {
         readDelayMs,
         onEvents: (events, next) => {
           consumer.store ??= consumer.owner.client.store;
-          this.#onEvents(consumer, events, next);
+          this.#onEvents(consumer, takesJoined ? this.#split(events) : events, next);
         },
         onEnded: (ended) => this.#onEnded(consumer, ended),
       },
     );
+  }
+
+  #split(events: readonly KeyVersion[]): readonly KeyVersion[] {
+    return events.flatMap((event) => {
+      const count = event.created === event.revision ? event.version : 1;
+      if (count > 1) this.#world.coverage.add("joined-writes-watched");
+      return splitJoined(event, count);
+    });
   }
 
   #listLater(consumer: Consumer): void {
@@ -271,6 +290,8 @@ export class WatchWorkload {
     const read = changes.slice(0, 1 + this.#random.below(changes.length));
     const isInside = read.length < changes.length;
     if (isInside) this.#world.coverage.add("watches-resumed-in-a-revision");
+    if (isInside && changes.filter(({ key }) => key === read.at(-1)!.key).length > 2)
+      this.#world.coverage.add("watches-resumed-in-a-joined-write");
     consumer.start = must(parseCursor(read.at(-1)!.cursor), "a cursor is valid");
     consumer.consumed = isInside ? [...earlier, ...read.map(withoutCursor)] : [];
     consumer.watch?.close();

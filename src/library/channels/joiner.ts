@@ -1,0 +1,188 @@
+/**
+ * Joins the messages that a client publishes on one channel in one turn of the event loop, and
+ * sends them as one write (operations/joined-messages.ts).
+ *
+ *     idle ──▶ collecting ◀──▶ asking
+ *       ▲──────────┴─────────────┘
+ *
+ * Messages wait here only while the client makes no other call. The window flushes them before it
+ * does anything else, so they keep their place in its order. A write has one signal and one
+ * deadline, so messages share a write only if they have these in common.
+ *
+ * Below feature level 11, each message is a transaction. A client that does not know the level yet
+ * asks for it before it sends a burst.
+ */
+
+import { assert } from "../../base/assert.ts";
+import { addMs, type Millis } from "../../base/ids.ts";
+import { channelLevel, joiningLevel } from "../../machine/feature-level.ts";
+import { type Operation, putOperation, readRevisionOperation } from "../../operations/command.ts";
+import { canJoin, joinMessages } from "../../operations/joined-messages.ts";
+import { type CallOptions, type Calls, limitsIn, type SendOptions } from "../calls.ts";
+import { replyError } from "../errors.ts";
+
+/** How long a burst waits for the level. After that, its messages are sent one by one. */
+const levelWaitMs = 500;
+
+/** The most by which a shared write extends a time limit that the application has set. */
+const extensionMsMax = 10;
+
+/** Below this level, the store would accept a message, but no watch would report it. */
+const atChannelLevel: SendOptions = { levelMin: channelLevel };
+const atJoiningLevel: SendOptions = { levelMin: joiningLevel };
+
+type Result = PromiseWithResolvers<void>;
+
+/** The messages that will share a write. */
+type Write = {
+  readonly key: string;
+  readonly options: CallOptions;
+  readonly messages: Uint8Array[];
+  /** One result for each message if `mayBeSplit` is set, and otherwise one for all. */
+  readonly results: Result[];
+  /** True if the cluster was not known to have the level for joining when the write began. */
+  readonly mayBeSplit: boolean;
+  bytes: number;
+  /** When the first and the last message were published. Null with the default timeout. */
+  readonly firstAt: Millis | null;
+  lastAt: Millis | null;
+};
+
+/** @internal */
+export class MessageJoiner {
+  readonly #calls: Calls;
+  /** With "collecting", the end of the turn is scheduled. With "asking", the level is on its way. */
+  #state: "idle" | "collecting" | "asking" = "idle";
+  /** The unsent writes, oldest first. */
+  #writes: Write[] = [];
+  /** For each channel's key, the write that the next message of this turn can join. */
+  readonly #open = new Map<string, Write>();
+  /** True while a request for the level is in flight, which can outlast the state "asking". */
+  #hasAsked = false;
+
+  constructor(calls: Calls) {
+    this.#calls = calls;
+    calls.window.flushHeldCalls = this.#flush;
+  }
+
+  /**
+   * Resolves once the message has been committed. The options must have been checked. Messages can
+   * share the promise, and therefore its error.
+   */
+  add(key: string, message: Uint8Array, options: CallOptions): Promise<void> {
+    const { client, machine, timeout } = this.#calls;
+    const now = options.timeoutMs === undefined && timeout === "default" ? null : client.now;
+    const open = this.#open.get(key);
+    const hasSpace =
+      open !== undefined && canJoin(key, open.messages.length + 1, open.bytes + message.length);
+    const joinsOpen =
+      hasSpace &&
+      open.options.signal === options.signal &&
+      open.options.timeoutMs === options.timeoutMs &&
+      (now ?? 0) - (open.firstAt ?? 0) <= extensionMsMax;
+    // A long burst need not keep each of its messages as an object until the turn ends.
+    if (!hasSpace && open?.mayBeSplit === false && this.#writes.length === 1) this.#flush();
+    const write = joinsOpen ? open : this.#begin(key, limitsIn(options), now);
+    const { messages, results } = write;
+    if (write.mayBeSplit || results.length === 0) results.push(Promise.withResolvers());
+    messages.push(message);
+    write.bytes += message.length;
+    write.lastAt = now;
+    return machine.wait(results.at(-1)!.promise);
+  }
+
+  #begin(key: string, options: CallOptions, now: Millis | null): Write {
+    const mayBeSplit = this.#calls.client.level < joiningLevel;
+    const write: Write = {
+      key,
+      options,
+      messages: [],
+      results: [],
+      mayBeSplit,
+      bytes: 0,
+      firstAt: now,
+      lastAt: now,
+    };
+    this.#writes.push(write);
+    this.#open.set(key, write);
+    if (this.#state === "collecting") return write;
+    this.#state = "collecting";
+    // An idle client sends before the next input, as it does for any lone request.
+    const { clock, hasPendingRequests } = this.#calls.client;
+    if (hasPendingRequests || clock.beforeInput === undefined) clock.defer(this.#endTurn);
+    else clock.beforeInput(this.#endTurn);
+    return write;
+  }
+
+  readonly #endTurn = (): void => {
+    assert(this.#state === "collecting", "a turn with messages ends once");
+    this.#open.clear();
+    this.#state = this.#shouldWaitForLevel() ? "asking" : "idle";
+    if (this.#state === "asking") this.#askForLevel();
+    else this.#flush();
+  };
+
+  /** The wait must not delay an abort or a short timeout, and is pointless for lone messages. */
+  #shouldWaitForLevel(): boolean {
+    const { client, timeoutMs } = this.#calls;
+    const canWait = ({ options }: Write): boolean =>
+      options.signal === undefined && (options.timeoutMs ?? timeoutMs) >= 2 * levelWaitMs;
+    return (
+      client.level < channelLevel &&
+      this.#writes.some(({ messages }) => messages.length > 1) &&
+      this.#writes.every(canWait)
+    );
+  }
+
+  /** A request with a `levelMin` makes the client fetch the leader's status. */
+  #askForLevel(): void {
+    if (this.#hasAsked) return;
+    this.#hasAsked = true;
+    const { client } = this.#calls;
+    const request = {
+      operation: readRevisionOperation,
+      consistency: "linearizable",
+      deadline: addMs(client.now, levelWaitMs),
+      retryOf: null,
+      levelMin: channelLevel,
+    } as const;
+    client.submit(request, () => {
+      this.#hasAsked = false;
+      this.#flush();
+    });
+  }
+
+  readonly #flush = (): void => {
+    if (this.#state === "asking") this.#state = "idle";
+    const writes = this.#writes;
+    if (writes.length === 0) return;
+    this.#writes = [];
+    this.#open.clear();
+    const isLevelLow = this.#calls.client.level < joiningLevel;
+    for (const write of writes) {
+      const { key, messages, results } = write;
+      if (write.mayBeSplit && isLevelLow)
+        for (const [at, message] of messages.entries())
+          this.#send(asTransaction(key, message), write, [results[at]!]);
+      else this.#send({ kind: "publish", key, ...joinMessages(messages) }, write, results);
+    }
+  };
+
+  #send(operation: Operation, { options, lastAt }: Write, results: readonly Result[]): void {
+    const how = operation.kind === "txn" ? atChannelLevel : atJoiningLevel;
+    const fail = (error: unknown): void => {
+      for (const { reject } of results) reject(error);
+    };
+    this.#calls.sendHeld(operation, { options, how, since: lastAt }).then(({ reply }) => {
+      if (reply.kind !== "transacted") return fail(replyError(reply, operation));
+      for (const { resolve } of results) resolve();
+    }, fail);
+  }
+}
+
+const asTransaction = (key: string, message: Uint8Array): Operation => ({
+  kind: "txn",
+  compare: { kind: "and", operands: [] },
+  success: [putOperation(key, message), { kind: "delete", key }],
+  failure: [],
+});
