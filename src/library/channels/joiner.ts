@@ -1,12 +1,13 @@
 /**
  * Joins the messages that a client publishes on one channel in one turn of the event loop, and
- * sends them as one write (operations/joined-messages.ts).
+ * sends them as one write (operations/joined-messages.ts). Messages that are alone on their channels
+ * share a transaction instead.
  *
  *     idle ──▶ collecting ◀──▶ asking
  *       ▲──────────┴─────────────┘
  *
  * Messages wait here only while the client makes no other call. The window flushes them before it
- * does anything else, so they keep their place in its order. A write has one signal and one
+ * takes one, so they keep their place in its order. A write has one signal and one
  * deadline, so messages share a write only if they have these in common.
  *
  * Below feature level 11, each message is a transaction. A client that does not know the level yet
@@ -16,8 +17,13 @@
 import { assert } from "../../base/assert.ts";
 import { addMs, type Millis } from "../../base/ids.ts";
 import { channelLevel, joiningLevel } from "../../machine/feature-level.ts";
-import { type Operation, putOperation, readRevisionOperation } from "../../operations/command.ts";
-import { canJoin, joinMessages } from "../../operations/joined-messages.ts";
+import {
+  type Operation,
+  putOperation,
+  readRevisionOperation,
+  type TxnOperation,
+} from "../../operations/command.ts";
+import { canJoin, joinLimits, joinMessages } from "../../operations/joined-messages.ts";
 import { type CallOptions, type Calls, limitsIn, type SendOptions } from "../calls.ts";
 import { replyError } from "../errors.ts";
 
@@ -75,11 +81,7 @@ export class MessageJoiner {
     const open = this.#open.get(key);
     const hasSpace =
       open !== undefined && canJoin(key, open.messages.length + 1, open.bytes + message.length);
-    const joinsOpen =
-      hasSpace &&
-      open.options.signal === options.signal &&
-      open.options.timeoutMs === options.timeoutMs &&
-      (now ?? 0) - (open.firstAt ?? 0) <= extensionMsMax;
+    const joinsOpen = hasSpace && sharesLimits(open, options, now);
     // A long burst need not keep each of its messages as an object until the turn ends.
     if (!hasSpace && open?.mayBeSplit === false && this.#writes.length === 1) this.#flush();
     const write = joinsOpen ? open : this.#begin(key, limitsIn(options), now);
@@ -122,14 +124,14 @@ export class MessageJoiner {
     else this.#flush();
   };
 
-  /** The wait must not delay an abort or a short timeout, and is pointless for lone messages. */
+  /** The wait must not delay an abort or a short timeout, and is pointless for a lone message. */
   #shouldWaitForLevel(): boolean {
     const { client, timeoutMs } = this.#calls;
     const canWait = ({ options }: Write): boolean =>
       options.signal === undefined && (options.timeoutMs ?? timeoutMs) >= 2 * levelWaitMs;
     return (
       client.level < channelLevel &&
-      this.#writes.some(({ messages }) => messages.length > 1) &&
+      (this.#writes.length > 1 || this.#writes.some(({ messages }) => messages.length > 1)) &&
       this.#writes.every(canWait)
     );
   }
@@ -159,11 +161,21 @@ export class MessageJoiner {
     this.#writes = [];
     this.#open.clear();
     const isLevelLow = this.#calls.client.level < joiningLevel;
-    for (const write of writes) {
+    // A named key's rights can cover one channel but not another, and a denial is for a whole write.
+    const mayGroup = writes.length > 1 && !isLevelLow && !this.#calls.usesNamedKey;
+    for (const group of mayGroup ? groupLoneMessages(writes) : writes.map((write) => [write])) {
+      const write = group.at(-1)!;
       const { key, messages, results } = write;
-      if (write.mayBeSplit && isLevelLow)
+      if (group.length > 1) {
+        const steps = group.flatMap((one) => stepsOf(one.key, one.messages[0]!));
+        this.#send(
+          asTransaction(steps),
+          write,
+          group.flatMap((one) => one.results),
+        );
+      } else if (write.mayBeSplit && isLevelLow)
         for (const [at, message] of messages.entries())
-          this.#send(asTransaction(key, message), write, [results[at]!]);
+          this.#send(asTransaction(stepsOf(key, message)), write, [results[at]!]);
       else this.#send({ kind: "publish", key, ...joinMessages(messages) }, write, results);
     }
   };
@@ -180,9 +192,47 @@ export class MessageJoiner {
   }
 }
 
-const asTransaction = (key: string, message: Uint8Array): Operation => ({
+/** Returns true if a call that was made at `now` may share the signal and deadline of a write. */
+const sharesLimits = (write: Write, options: CallOptions, now: Millis | null): boolean =>
+  write.options.signal === options.signal &&
+  write.options.timeoutMs === options.timeoutMs &&
+  (now ?? 0) - (write.firstAt ?? 0) <= extensionMsMax;
+
+/**
+ * Groups consecutive writes that have one message each, within the limits of a joined write. A group
+ * becomes a transaction, which can hold only one message for each channel.
+ */
+function groupLoneMessages(writes: readonly Write[]): Write[][] {
+  const groups: Write[][] = [];
+  const keys = new Set<string>();
+  let bytes = 0;
+  for (const write of writes) {
+    const group = groups.at(-1) ?? [];
+    const [first] = group;
+    const size = write.key.length + write.bytes;
+    const fits = keys.size < joinLimits.messagesMax && bytes + size <= joinLimits.bytesMax;
+    const areLone = write.messages.length === 1 && first?.messages.length === 1;
+    if (areLone && fits && !keys.has(write.key) && sharesLimits(first, write.options, write.lastAt))
+      group.push(write);
+    else {
+      groups.push([write]);
+      keys.clear();
+      bytes = 0;
+    }
+    keys.add(write.key);
+    bytes += size;
+  }
+  return groups;
+}
+
+const stepsOf = (key: string, message: Uint8Array): TxnOperation[] => [
+  putOperation(key, message),
+  { kind: "delete", key },
+];
+
+const asTransaction = (success: readonly TxnOperation[]): Operation => ({
   kind: "txn",
   compare: { kind: "and", operands: [] },
-  success: [putOperation(key, message), { kind: "delete", key }],
+  success,
   failure: [],
 });

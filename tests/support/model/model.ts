@@ -106,15 +106,15 @@ export class RecipesModel implements MachineModel {
   /** Records the latest revision's messages, if it has any. */
   #readMessages(): void {
     const { keys } = this.#machine.store;
-    const at = keys.changesEnd - 2;
-    if (at < keys.findChange(previousRevision(keys.revision))) return;
-    const put = keys.changeAt(at);
-    const { key } = put;
-    const channel = /^~boat-channel\/app\/(.*)\/$/.exec(key)?.[1];
-    if (channel === undefined) return;
-    check(!keys.has(key), `a message has left the key ${key} behind`);
-    for (const { value } of splitJoined(put, put.version))
-      if (value !== null) this.#addMessage(channel, new TextDecoder().decode(value).trim());
+    for (let at = keys.findChange(previousRevision(keys.revision)); at < keys.changesEnd; at++) {
+      const key = keys.keyAt(at);
+      const channel = /^~boat-channel\/app\/(.*)\/$/.exec(key)?.[1];
+      if (channel === undefined || keys.isDeletionAt(at)) continue;
+      check(!keys.has(key), `a message has left the key ${key} behind`);
+      const put = keys.changeAt(at);
+      for (const { value } of splitJoined(put, put.version))
+        if (value !== null) this.#addMessage(channel, new TextDecoder().decode(value).trim());
+    }
   }
 
   #addMessage(channel: string, id: string): void {

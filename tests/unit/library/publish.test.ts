@@ -1,6 +1,7 @@
 /** Tests which messages share a write, and that each `publish` keeps its own outcome and order. */
-import { expect, test } from "bun:test";
+import { expect, onTestFinished, spyOn, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
+import { ClientTransport } from "../../../src/client/transport.ts";
 import { AbortError, TimeoutError } from "../../../src/index.ts";
 import { errorOf, requestsOf, times, useBench } from "./recipe-support.ts";
 
@@ -40,6 +41,38 @@ test("each channel has its own write, which a namespace shares", async () => {
   expect(await writesOf(work)).toEqual([["1", "3"], ["2"]]);
 });
 
+test("messages that are alone on their channels share a write, within the same limits", async () => {
+  const spread = (count, length, options = {}) =>
+    times(count, (at) => t.boat.publish(`rooms/${at}`, "x".repeat(length), options));
+  expect(await sizesOf(() => spread(300, 1))).toEqual([256, 44]);
+  expect(await sizesOf(() => spread(12, 10_000))).toEqual([10, 2]);
+  expect(await sizesOf(() => [...publishAll("12"), ...spread(2, 1)])).toEqual([2, 2]);
+  const timed = () => publishAll("1", { timeoutMs: 9000 });
+  expect(await sizesOf(() => [...spread(2, 1), ...timed()])).toEqual([2, 1]);
+});
+
+test("the messages of several turns all arrive if they have waited for the level together", async () => {
+  const slowly = async () => {
+    t.cluster.pause(1);
+    const calls = publishAll("12");
+    for (const text of "34") {
+      await t.cluster.advance(20);
+      calls.push(...publishAll(text));
+    }
+    t.cluster.resume(1);
+    await Promise.all(calls);
+  };
+  expect(await writesOf(() => [slowly()])).toEqual([["1", "2"], ["3"], ["4"]]);
+});
+
+test("a message that a named key may not publish does not fail the others", async () => {
+  const secret = await t.boat.createKey("app", { write: "app/" });
+  const boat = await t.cluster.connect({ secret });
+  const calls = ["app/a", "other", "app/b"].map((channel) => boat.publish(channel, ""));
+  const codes = (await Promise.allSettled(calls)).map(({ reason }) => reason?.code);
+  expect(codes).toEqual([undefined, "not-permitted", undefined]);
+});
+
 test("no message passes another call, or is passed by one", async () => {
   await t.boat.publish("news", "");
   const work = () => [...publishAll("12"), t.boat.put("state", "put"), ...publishAll("34")];
@@ -57,7 +90,9 @@ test("a call that follows a new client's burst does not pass it either", async (
 test("below level 11, each message is a write", async () => {
   await t.restart({ prepare: (server) => server.changeRelease(featureLevel(10)) });
   for (const _ of ["unknown", "known"])
-    expect(await writesOf(() => publishAll("12"))).toEqual([["1"], ["2"]]);
+    expect(
+      await sizesOf(() => [...publishAll("12"), t.boat.publish("a", ""), t.boat.publish("b", "")]),
+    ).toEqual([1, 1, 1, 1]);
 });
 
 test("an abort drops only the messages with that signal", async () => {
@@ -94,6 +129,32 @@ test("each message has its own timeout and error, which it can settle", async ()
     expect(ms).toBeWithin(300, 350);
     expect(await error.settle()).toEqual({ applied: true, succeeded: true });
   }
+});
+
+test("a message whose time ran out in a long turn is not sent with a later one", async () => {
+  await t.boat.publish("news", "");
+  const inLongTurn = async () => {
+    t.cluster.pause(t.boat);
+    const first = errorOf(t.boat.publish("news", "1", { timeoutMs: 100 }));
+    await t.cluster.advance(200);
+    const second = t.boat.publish("news", "2", { timeoutMs: 100 });
+    t.cluster.resume(t.boat);
+    await Promise.all([first, second]);
+  };
+  expect(await writesOf(() => [inLongTurn()])).toEqual([["2"]]);
+});
+
+test("a subscriber asks for joined messages only at level 11, which no older node serves", async () => {
+  const send = spyOn(ClientTransport.prototype, "sendWatchRequest");
+  onTestFinished(() => send.mockRestore());
+  const flagsAt = async (level) => {
+    await t.restart({ prepare: (server) => server.changeRelease(featureLevel(level)) });
+    send.mockClear();
+    await t.other.subscribe("news", () => {});
+    await t.cluster.advance("2s");
+    return [...new Set(send.mock.calls.map(([, request]) => request.takesJoined))];
+  };
+  expect([await flagsAt(10), await flagsAt(11)]).toEqual([[undefined], [true]]);
 });
 
 test("waiting for the level delays neither a short timeout nor an abort", async () => {
