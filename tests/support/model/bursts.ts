@@ -160,10 +160,9 @@ class BurstRun {
     testbed.advance(this.#pick(0, 0, 20_000));
     this.#publish();
     this.#catchUp();
-    const written = testbed.await(this.#operator.put("other", ""));
-    testbed.await(this.#operator.compact(revision(written.revision)));
-    // The witness must have learned of that revision before its node can fail.
-    testbed.advance(1000);
+    // A later revision than the last message's could pass the witness while it changes nodes.
+    const last = testbed.await(this.#operator.list({ prefix: "other" })).revision;
+    testbed.await(this.#operator.compact(revision(last)));
     machine.resume();
   }
 
