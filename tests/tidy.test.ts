@@ -166,6 +166,7 @@ const pureModules: Record<string, string> = {
  * state between two nodes in the same process.
  */
 const modulesWithVariables: Record<string, string> = {
+  "base/bytes.ts": "the smallest buffer that is freed, which only tests change",
   "cli/signals.ts": "whether the process has caught Ctrl-C",
   "protocol/messagepack.ts": "the position in the body that one synchronous call writes or reads",
   "platform/inherited-descriptors.ts": "the descriptors with which the process was started",

@@ -3,6 +3,8 @@
  * otherwise.
  */
 
+import { assert } from "./assert.ts";
+
 const encoder = new TextEncoder();
 const strictDecoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
@@ -101,12 +103,6 @@ export function fromHex(text: string): Uint8Array | null {
 
 /** Minimum size for which a slice is returned as a view. Below this size, copying is cheaper. */
 export const viewBytesMin = 512;
-/**
- * The size of the largest buffer that a view is allowed to keep alive. A view prevents its whole
- * buffer from being garbage collected. The limit is high enough for one append message or one batch
- * of requests.
- */
-const retainedBytesMax = 5 << 16;
 
 /**
  * Returns a slice of `bytes` that the caller must use immediately and must not retain. A short
@@ -116,21 +112,11 @@ export const sliceForReading = (bytes: Uint8Array, from: number, to: number): Ui
   to - from < viewBytesMin ? bytes.slice(from, to) : bytes.subarray(from, to);
 
 /**
- * Converts a result of `sliceForReading` into a slice that the caller may retain. If the slice is a
- * view, it is copied. If it is already a copy, it is returned unchanged.
+ * Converts a result of `sliceForReading` into a slice that the caller may retain. The slice is
+ * copied if it is a view, or if its owner could free it.
  */
 export const ownSlice = (slice: Uint8Array): Uint8Array =>
-  slice.length < viewBytesMin ? slice : slice.slice();
-
-/**
- * Returns a slice that the caller may retain. The result is normally a view of `bytes`, so `bytes`
- * must never be modified afterwards. However, the result is a copy if the slice is short or if a
- * view would keep a large buffer from being garbage collected.
- */
-export const sliceForKeeping = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
-  to - from < viewBytesMin || bytes.buffer.byteLength > retainedBytesMax
-    ? bytes.slice(from, to)
-    : bytes.subarray(from, to);
+  slice.length < viewBytesMin && !isWorthFreeing(slice.length) ? slice : slice.slice();
 
 /**
  * Converts a Buffer, as returned by sockets, to a plain Uint8Array. A Buffer's `slice` returns a
@@ -152,23 +138,29 @@ export function copyRange({ bytes, from, to }: ByteRange, target: Uint8Array, at
   copy.call(bytes, target, at, from, to);
 }
 
-/**
- * Minimum size of a buffer that `freeBytes` frees. Smaller buffers are left to the garbage
- * collector, so small messages incur no overhead.
- */
-export const freedBytesMin = 16 << 10;
+/** Smaller buffers are left to the garbage collector, because freeing them would save no time. */
+export const freedBytesMinDefault = 4 << 10;
+let freedBytesMin = freedBytesMinDefault;
+
+/** Tests and the simulator free even small buffers, so that they find any late reader. */
+export function setFreedBytesMin(bytes: number): void {
+  freedBytesMin = bytes;
+}
+
+/** Returns whether `freeBytes` frees a buffer of this size. */
+export const isWorthFreeing = (length: number): boolean => length >= freedBytesMin;
 
 /**
- * Immediately frees a large buffer, so that the next allocation can reuse the memory. If buffers
- * were left to the garbage collector, every new buffer would need fresh pages from the operating
- * system, which causes page faults, and the garbage could push a node over its memory limit. Large
- * socket buffers, large cipher buffers and the slabs of large values are freed in this way.
+ * Frees a large buffer at once, so that the next allocation reuses its memory. As garbage, it would
+ * cause collections, and every new buffer would cause page faults.
  *
- * A freed buffer must never be read again, and `bytes` is empty afterwards. Nothing is freed if
- * `bytes` covers only part of its buffer.
+ * Only the buffer's single owner may free it (see "The path of a value" in docs/internals/memory.md).
+ * All of its views are empty afterwards, and `set`, `slice` and `subarray` throw for them. Nothing is
+ * freed if `bytes` covers only part of its buffer.
  */
 export function freeBytes(bytes: Uint8Array): void {
-  if (bytes.length < freedBytesMin) return;
+  if (bytes.length === 0) assert(!(bytes.buffer as ArrayBuffer).detached, "a buffer is freed once");
+  if (!isWorthFreeing(bytes.length)) return;
   const buffer = bytes.buffer as ArrayBuffer;
   // Allow for one extra byte, because on Bun a cipher returns its result in a buffer that is one
   // byte too long.

@@ -7,6 +7,7 @@
  */
 
 import { assert, must, unreachable } from "../base/assert.ts";
+import { freeBytes } from "../base/bytes.ts";
 import { type Millis, millis, noDeadline } from "../base/ids.ts";
 import { LinkedList } from "../base/linked-list.ts";
 import type { Random } from "../base/random.ts";
@@ -192,11 +193,21 @@ export class PendingRequests {
     this.#active.remove(pending);
     if (pending.openAttempts !== noAttempts)
       for (const attempt of pending.openAttempts) this.#attempts.remove(attempt.id);
-    // A call that has waited is in the old generation, and would keep these alive until a full GC.
+    // A call that has waited is in the old generation, and would keep this alive until a full GC.
     pending.lastAttempt = null;
-    pending.body = null;
     pending.result = result;
     if (result !== null) this.completed.push(pending as CompletedCall);
+  }
+
+  /** Returns the completed calls, and frees their commands, which no unsent batch can hold now. */
+  drainCompleted(): readonly CompletedCall[] {
+    const { completed } = this;
+    if (completed.length > 0) this.completed = [];
+    for (const call of completed) {
+      if (call.body?.kind === "write") freeBytes(call.body.command);
+      call.body = null;
+    }
+    return completed;
   }
 }
 

@@ -81,8 +81,9 @@ export class DirectInbox {
   }
 
   #pass(datagram: ReceivedDatagram): void {
-    this.#host.deliver(datagram);
+    // The node may free the body before `deliver` returns.
     this.#stepBytes += datagram.body.length;
+    this.#host.deliver(datagram);
     const isOwed = this.#owedPauses >= 1;
     const stepBytes = isOwed ? inboxLimits.stepBytesMin : inboxLimits.stepBytesMax;
     if (this.#isPaused || this.#stepBytes < stepBytes) return;

@@ -16,7 +16,7 @@
 
 import { type Address, addressesEqual } from "../base/address.ts";
 import { must } from "../base/assert.ts";
-import { toBinaryString } from "../base/bytes.ts";
+import { freeBytes, toBinaryString } from "../base/bytes.ts";
 import type { Clock } from "../base/clock.ts";
 import { readU32, writeU32 } from "../base/little-endian.ts";
 import type { DirectRoute, OpenDirectRoute } from "../platform/secure-socket.ts";
@@ -112,12 +112,13 @@ class Link {
     const batch = size <= shortBatch.length ? shortBatch : new Uint8Array(size);
     batch[0] = firstByte;
     let at = 1;
-    for (const { to, kind, body } of accepted) {
+    for (const { to, kind, body, streamedAt } of accepted) {
       writeU32(batch, at, clientOf(to));
       batch[at + 4] = codeOfKind(kind);
       writeU32(batch, at + 5, body.length);
       batch.set(body, at + headerBytes);
       at += headerBytes + body.length;
+      if (streamedAt !== undefined) freeBytes(body);
     }
     this.#sentBytes = (this.#sentBytes + size) | 0;
     if (batch === shortBatch) this.#port.postMessage(toBinaryString(batch, 0, size), []);
@@ -130,16 +131,18 @@ class Link {
   }
 
   receive(posted: Batch, onMessage: OnMessage): void {
-    const batch =
-      typeof posted === "string" ? Buffer.from(posted, "latin1") : new Uint8Array(posted.buffer);
+    const isShort = typeof posted === "string";
+    const batch = isShort ? Buffer.from(posted, "latin1") : new Uint8Array(posted.buffer);
     Atomics.add(this.#receivedBytes, this.#side, batch.length);
     for (let at = 1; at < batch.length;) {
       const length = readU32(batch, at + 5);
       const kind = must(kindOfCode(batch[at + 4]!), "both threads are of one release");
-      const body = new Uint8Array(batch.buffer, batch.byteOffset + at + headerBytes, length);
-      onMessage(readU32(batch, at), kind, body);
+      const view = new Uint8Array(batch.buffer, batch.byteOffset + at + headerBytes, length);
+      // The receiver of a long batch gets copies, so that it can free each one.
+      onMessage(readU32(batch, at), kind, isShort ? view : view.slice());
       at += headerBytes + length;
     }
+    if (!isShort) freeBytes(batch);
   }
 }
 

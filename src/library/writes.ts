@@ -13,6 +13,7 @@ import {
   putOperation,
   type UpdateOperation,
 } from "../operations/command.ts";
+import { freeValues } from "../operations/free-values.ts";
 import {
   checkArgument,
   checkFlag,
@@ -113,8 +114,9 @@ export async function put(
     const { reply } = await calls.send(operation, options);
     if (reply.kind === "absent") throw conditionFailedError(key, 0);
     if (reply.kind === "condition-failed") throw conditionFailedError(key, reply.revision);
-    if (reply.kind === "written") return { revision: reply.revision };
-    throw replyError(reply);
+    if (reply.kind !== "written") throw replyError(reply);
+    freeValues(operation);
+    return { revision: reply.revision };
   } catch (error) {
     throw withStackOfCall(error);
   }

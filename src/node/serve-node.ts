@@ -100,8 +100,8 @@ function listen(
       afterTurn,
       onStopped: (error) => failed.reject(error),
     },
-    onSent: (datagrams) => {
-      for (const { body } of datagrams) garbageCollector.onTraffic(body.length);
+    onSent: (bytes) => {
+      if (bytes > 0) garbageCollector.onTraffic(bytes);
       garbageCollector.onTurn();
     },
   });

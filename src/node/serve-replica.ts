@@ -21,8 +21,8 @@ type ServeOptions<Socket extends Network> = {
   readonly log: Logger;
   readonly socket: Omit<SecureSocketOptions, "onDatagram">;
   readonly driver: Omit<ReplicaDriverOptions, "clock" | "send" | "log">;
-  /** Called once per turn of the replica, after its datagrams have been sent. */
-  readonly onSent?: ReplicaDriverOptions["send"];
+  /** Called once per turn of the replica, with the size of the messages that it has sent. */
+  readonly onSent?: (bytes: number) => void;
 };
 
 export type ServedReplica<Socket extends Network> = {
@@ -45,8 +45,11 @@ export async function serveReplica<Socket extends Network>(
     ...options.driver,
     clock: systemClock,
     send: (datagrams) => {
+      // Sending can free the bodies.
+      let bytes = 0;
+      for (const { body } of datagrams) bytes += body.length;
       socket.send(datagrams);
-      onSent?.(datagrams);
+      onSent?.(bytes);
     },
     log: ({ code, text }) => (isWarning(code) ? log.warn(text) : log.info(text)),
   });

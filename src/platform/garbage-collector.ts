@@ -3,8 +3,10 @@
  * runtime lets the heap grow to twice its live size before collecting. That policy would double the
  * memory used by a large store. The runtime also never collects while the process is idle.
  */
+import { getHeapStatistics } from "node:v8";
 import { isMainThread } from "node:worker_threads";
 import { must } from "../base/assert.ts";
+import { isWorthFreeing } from "../base/bytes.ts";
 import { loadJsc } from "./bun-modules.ts";
 import { createNodeCollector } from "./node-collector.ts";
 
@@ -115,11 +117,13 @@ export type Heap = {
    * thread.
    */
   readonly residentBytes: (() => number) | null;
-  /**
-   * Returns the size of this thread's object heap, including garbage but excluding the contents of
-   * array buffers.
-   */
+  /** Returns the size of this thread's object heap, including garbage. */
   readonly objectBytes: () => number;
+  /**
+   * True if `objectBytes` includes the contents of array buffers. Large buffers are normally freed,
+   * so their traffic then need not count as garbage. Bun updates their size only in a collection.
+   */
+  readonly measuresBuffers?: boolean;
   /** Runs a full collection. Returns the size of the live objects, or 0 on Node.js. */
   readonly collect: () => number;
   readonly collectYoung?: (() => void) | undefined;
@@ -176,6 +180,8 @@ export class GarbageCollector {
       if (this.#liveBytes >= garbageLimits.youngLiveBytesMin) this.#heap.collectYoung?.();
     }
     const isThread = this.#heap.residentBytes === null;
+    if (isThread && this.#heap.measuresBuffers === true && isWorthFreeing(bytes))
+      return this.onWork(bytes);
     this.#trafficBytes += bytes;
     const bytesMax = isThread
       ? garbageLimits.threadGarbageShare * this.#threadBytesMax
@@ -308,10 +314,17 @@ function collectorOnNode(): Heap["collect"] {
   };
 }
 
+function bytesOnNode(): number {
+  const { total_heap_size, external_memory } = getHeapStatistics();
+  return total_heap_size + external_memory;
+}
+
 export const garbageCollector = new GarbageCollector({
   now: () => performance.now(),
   residentBytes: isMainThread ? () => process.memoryUsage.rss() : null,
-  objectBytes: () => process.memoryUsage().heapTotal,
+  objectBytes:
+    process.versions.bun === undefined ? bytesOnNode : () => process.memoryUsage().heapTotal,
+  measuresBuffers: process.versions.bun === undefined,
   collect: process.versions.bun === undefined ? collectorOnNode() : collectOnBun,
   collectYoung:
     isMainThread && process.versions.bun !== undefined ? () => Bun.gc(false) : undefined,

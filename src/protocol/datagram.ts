@@ -173,7 +173,7 @@ export type Sender = Endpoint &
 
 /**
  * A decrypted datagram, or a message received through a stream. The channel has authenticated its
- * sender.
+ * sender. The transport that decodes it frees the body.
  */
 export type ReceivedDatagram = {
   readonly from: Address;
@@ -204,7 +204,8 @@ export type DatagramToSend = {
    * (stream/streams.ts). `Route.pendingSince` reports this time as long as the message is the
    * oldest undelivered message in the stream.
    *
-   * A streamed message may be larger than a datagram, and its body must never be modified.
+   * A streamed message may be larger than a datagram. The stream owns its body and frees it, so the
+   * same body must not be sent twice.
    */
   readonly streamedAt?: Millis | undefined;
   /**

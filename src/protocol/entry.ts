@@ -91,12 +91,7 @@ export const entryEnd = (bytes: Uint8Array, offset: number): number =>
   offset + entryHeaderBytes + readU32(bytes, offset + 20);
 
 /** Returns the entry at `offset`, or null if it is malformed or extends beyond `end`. */
-export function readEntry(
-  bytes: Uint8Array,
-  offset: number,
-  end: number,
-  extractBody = copyOfRange,
-): Entry | null {
+export function readEntry(bytes: Uint8Array, offset: number, end: number): Entry | null {
   const bodyAt = offset + entryHeaderBytes;
   if (offset < 0 || end > bytes.length || bodyAt > end) return null;
   const indexNumber = readU48(bytes, offset);
@@ -112,7 +107,7 @@ export function readEntry(
     case kindCodes.noop:
       return length === 0 ? { index, term, time, kind: "noop", body: null } : null;
     case kindCodes.command:
-      return { index, term, time, kind: "command", body: extractBody(bytes, bodyAt, next) };
+      return { index, term, time, kind: "command", body: bytes.slice(bodyAt, next) };
     case kindCodes.configuration: {
       const body = readConfiguration(bytes, bodyAt, next);
       return body === null ? null : { index, term, time, kind: "configuration", body };
@@ -126,9 +121,6 @@ export function readEntry(
       return null;
   }
 }
-
-const copyOfRange = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
-  bytes.slice(from, to);
 
 /** Returns the configuration's encoded size in bytes. */
 export const configurationBytes = (configuration: Configuration): number =>

@@ -12,7 +12,6 @@
  * `entries` is a single binary value that contains the encoded entries (entry.ts) back to back.
  */
 import { assert } from "../base/assert.ts";
-import { sliceForKeeping } from "../base/bytes.ts";
 import { idLimits, type LogIndex, millis, type NodeId, type Term } from "../base/ids.ts";
 import { type TermRange, termRangesMax } from "../raft/log.ts";
 import { configurationProblem } from "../raft/membership.ts";
@@ -110,10 +109,7 @@ const declared: { readonly [Kind in DeclaredKind]: Schema<BodyOf<Kind>> } = {
 
 const isDeclared = (kind: DatagramKind): kind is DeclaredKind => kind in declared;
 
-/**
- * Encodes the body of a Raft message. The result is never modified afterwards, so a stream may
- * retain it.
- */
+/** Encodes the body of a Raft message. The caller owns the result. */
 export function encodeMessage(message: Message, cache?: AppendCache): Uint8Array {
   packer.begin();
   switch (message.kind) {
@@ -142,8 +138,8 @@ export function encodeMessage(message: Message, cache?: AppendCache): Uint8Array
 }
 
 /**
- * Decodes the body of a Raft message, or returns null if it is malformed. Never throws. The caller
- * must not reuse `body`, because large entries are views into it (see `sliceForKeeping`).
+ * Decodes the body of a Raft message, or returns null if it is malformed. Never throws. The result
+ * does not share memory with `body`.
  */
 export function decodeMessage(
   kind: DatagramKind,
@@ -151,8 +147,7 @@ export function decodeMessage(
   endpoints: { readonly from: NodeId; readonly to: NodeId },
 ): Message | null {
   if (isDeclared(kind)) {
-    const fields =
-      kind === "snapshot-request" ? decodeSnapshotRequest(body) : declared[kind].decode(body);
+    const fields = declared[kind].decode(body);
     return fields === null ? null : ({ kind, ...endpoints, ...fields } as Message);
   }
   // Avoid spreading `endpoints` below. These messages are frequent, and a spread is several times
@@ -216,20 +211,6 @@ function encodeSnapshotRequest(request: BodyOf<"snapshot-request">): Uint8Array 
   return body;
 }
 
-/** Decodes a snapshot request. A large chunk is returned as a view into `body`. */
-function decodeSnapshotRequest(body: Uint8Array): BodyOf<"snapshot-request"> | null {
-  if (unpacker.begin(body) !== 4) return null;
-  const fields = [unpacker.value(), unpacker.value(), unpacker.value()];
-  const chunkAt = fields.includes(undefined) ? null : unpacker.skipBinary();
-  if (chunkAt === null || !unpacker.isAtEnd()) return null;
-  return (
-    declared["snapshot-request"].fromField([
-      ...fields,
-      sliceForKeeping(unpacker.bytes(), chunkAt, body.length),
-    ]) ?? null
-  );
-}
-
 /**
  * Reads an entry's index and term. Returns null if a server in term `termMax` could not have such
  * an entry.
@@ -257,16 +238,21 @@ export const entriesBytesMax = (bodyBytes: number): number => bodyBytes - append
 /**
  * Caches the most recently encoded append request, because the leader usually sends the same
  * request to every follower. Within one term, a leader never changes existing log entries, so equal
- * indexes imply equal entries.
+ * indexes imply equal entries. Each follower gets its own copy, which its stream frees.
  */
 export class AppendCache {
   #last: { readonly append: AppendRequest; readonly bytes: Uint8Array } | null = null;
 
   encode(append: AppendRequest): Uint8Array {
     const last = this.#last;
-    if (last !== null && isSameAppend(last.append, append)) return last.bytes;
+    if (last !== null && isSameAppend(last.append, append)) return last.bytes.slice();
     this.#last = { append, bytes: encodeAppend(append) };
     return this.#last.bytes;
+  }
+
+  /** Call this before the encoded requests are sent, because their streams then own them. */
+  clear(): void {
+    this.#last = null;
   }
 }
 
@@ -312,7 +298,7 @@ function decodeEntries(
   const entries: Entry[] = [];
   let last = previous;
   for (let at = begin; at < encoded.length;) {
-    const entry = readEntry(encoded, at, encoded.length, sliceForKeeping);
+    const entry = readEntry(encoded, at, encoded.length);
     if (entry === null) return null;
     if (last !== null && (entry.index !== last.index + 1 || entry.term < last.term)) return null;
     if (entry.kind === "configuration" && configurationProblem(entry.body) !== null) return null;

@@ -43,7 +43,7 @@ export class Routes<To> {
   }
 
   /**
-   * Sends a message. `body` must never be modified afterwards.
+   * Sends a message, and takes ownership of `body`.
    *
    * A small message is normally sent immediately. However, if `inOrder` is set, the message is
    * queued behind earlier messages. For `usesReserve`, see `DatagramToSend`.

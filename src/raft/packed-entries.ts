@@ -128,6 +128,17 @@ export class PackedEntries {
     this.#blocks.push({ term: first.term, time: first.time, delays, ends, bodies, unpacked });
   }
 
+  /** Returns the unpacked entries among the oldest `count`. */
+  unpackedAmongOldest(count: number): Entry[] {
+    const { entriesPerBlock } = this;
+    const end = this.#droppedCount + Math.min(count, this.count);
+    const entries: Entry[] = [];
+    for (let first = 0; first < end; first += entriesPerBlock)
+      for (const [position, entry] of this.#blockOf(first).unpacked)
+        if (first + position >= this.#droppedCount && first + position < end) entries.push(entry);
+    return entries;
+  }
+
   /** Drops the oldest `count` entries, or all entries if there are fewer. */
   dropOldest(count: number): void {
     const dropped = this.#droppedCount + Math.min(count, this.count);

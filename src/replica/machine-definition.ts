@@ -30,6 +30,8 @@ export type MachineDefinition<Machine extends StateMachine = StateMachine> = {
    * `requestLimits.readBytesMax`. If omitted, the size is taken to be 0.
    */
   payloadBytes?(reply: unknown): number;
+  /** Returns the buffers that a query has allocated for its reply. The replica frees them. */
+  valuesIn?(reply: unknown): readonly Uint8Array[];
   /**
    * Returns the state machine's recent changes for an incremental backup. If omitted, no changes
    * are available.

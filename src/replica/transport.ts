@@ -6,6 +6,7 @@
 
 import type { Address } from "../base/address.ts";
 import { must } from "../base/assert.ts";
+import { freeBytes } from "../base/bytes.ts";
 import {
   addMs,
   distantPast,
@@ -179,6 +180,8 @@ export class ReplicaTransport {
   #responses: ResponsesByClient = new Map();
   /** The same for the responses that may use the reserve of their stream. */
   #reserveResponses: ResponsesByClient = new Map();
+  /** The values in this turn's responses that have no other use. */
+  readonly #spentValues: Uint8Array[] = [];
   /**
    * The time at which this server next announces its client-facing address to the other members, or
    * `noDeadline` if `clientAddress` is not set.
@@ -280,6 +283,7 @@ export class ReplicaTransport {
       return this.#decodeIdentityRequest(datagram, peer);
     }
     const messages = this.#decodePeerMessage(datagram, peer);
+    freeBytes(datagram.body);
     return check.kind === "new-peer" ? [check, ...messages] : messages;
   }
 
@@ -362,6 +366,7 @@ export class ReplicaTransport {
         this.#counters.add("requests-unknown");
         this.respond(from, { id, outcome: { kind: "refused", reason: "malformed" } });
       });
+      freeBytes(body);
       return requests === null ? this.#drop("malformed") : [{ kind: "requests", requests }];
     }
     if (kind === "admin-request") {
@@ -417,7 +422,11 @@ export class ReplicaTransport {
     const { receiver, kind, body, streamedAt } = message;
     const addresses = this.peers.addresses.targetsOf(receiver);
     if (addresses.length === 0) this.#counters.add("unsent-unknown-address");
-    for (const to of addresses) this.#outgoing.push({ to, receiver, kind, body, streamedAt });
+    for (const [at, to] of addresses.entries()) {
+      // Each stream frees its own body.
+      const own = at === 0 ? body : body.slice();
+      this.#outgoing.push({ to, receiver, kind, body: own, streamedAt });
+    }
   }
 
   sendIdentityMessage(to: NodeId, identity: IdentityMessage): void {
@@ -453,6 +462,11 @@ export class ReplicaTransport {
     const responses = byClient.get(to);
     if (responses === undefined) byClient.set(to, [response]);
     else responses.push(response);
+  }
+
+  /** Frees values at the end of the turn, when the responses that contain them have been encoded. */
+  freeAfterSending(values: readonly Uint8Array[]): void {
+    for (const value of values) this.#spentValues.push(value);
   }
 
   #sendResponses(): void {
@@ -503,6 +517,9 @@ export class ReplicaTransport {
     this.peers.addresses.advanceTo(now);
     if (now >= this.#clientAddressDueAt) this.#announceClientAddress(now);
     this.#sendResponses();
+    if (this.#spentValues.length > 0)
+      for (const value of this.#spentValues.splice(0)) freeBytes(value);
+    this.#appendCache.clear();
     this.#peerRoutes.flush(now);
     this.clients.flush(now);
     const outgoing = this.#outgoing;

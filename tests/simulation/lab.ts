@@ -324,7 +324,8 @@ export class Lab {
       const first = this.#applied[index] ?? entry;
       const isSame = first.term === entry.term && entriesEqual(first, entry);
       assert(isSame, `entry ${index} is the same on all servers`);
-      this.#applied[index] = first;
+      // A server frees a command's body when it compacts its log.
+      this.#applied[index] ??= structuredClone(entry);
     }
     this.#appliedBy.set(id, replica.applied);
   }

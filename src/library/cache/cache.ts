@@ -3,6 +3,7 @@
  * the store evicts when it needs their space.
  */
 
+import { freeBytes } from "../../base/bytes.ts";
 import { cacheLevel } from "../../machine/feature-level.ts";
 import { cachePrefixOf } from "../../operations/cache-keys.ts";
 import { type PutCondition, putOperation, storeLimits } from "../../operations/command.ts";
@@ -248,7 +249,10 @@ export class Cache {
     return checkedKey(key, argument);
   }
 
-  /** Returns whether the value was stored. If it does not fit, the store deletes the old value. */
+  /**
+   * Takes ownership of the value, and returns whether it was stored. If it does not fit, the store
+   * deletes the old value.
+   */
   async #put(
     key: string,
     value: Uint8Array,
@@ -262,7 +266,10 @@ export class Cache {
       const { reply } = await this.#host.calls.send(put, options, atCacheLevel);
       if (reply.kind === "condition-failed") return false;
       if (reply.kind !== "written" && reply.kind !== "store-full") throw replyError(reply);
-      if (reply.kind === "written") return true;
+      if (reply.kind === "written") {
+        freeBytes(value);
+        return true;
+      }
       // Under a small quota, even an empty cache has no space for a large value.
       const share = reply.resource === "named-key" ? 1 : cacheShare;
       const bytesMax = Math.floor(share * reply.quotaBytes);

@@ -15,6 +15,7 @@
  */
 
 import { assert } from "../../base/assert.ts";
+import { freeBytes } from "../../base/bytes.ts";
 import { addMs, type Millis } from "../../base/ids.ts";
 import { channelLevel, joiningLevel } from "../../machine/feature-level.ts";
 import {
@@ -23,6 +24,7 @@ import {
   readRevisionOperation,
   type TxnOperation,
 } from "../../operations/command.ts";
+import { freeValues } from "../../operations/free-values.ts";
 import { canJoin, joinLimits, joinMessages } from "../../operations/joined-messages.ts";
 import { type CallOptions, type Calls, limitsIn, type SendOptions } from "../calls.ts";
 import { replyError } from "../errors.ts";
@@ -176,7 +178,11 @@ export class MessageJoiner {
       } else if (write.mayBeSplit && isLevelLow)
         for (const [at, message] of messages.entries())
           this.#send(asTransaction(stepsOf(key, message)), write, [results[at]!]);
-      else this.#send({ kind: "publish", key, ...joinMessages(messages) }, write, results);
+      else {
+        this.#send({ kind: "publish", key, ...joinMessages(messages) }, write, results);
+        // A lone message is the write's value, and several have been copied into it.
+        if (messages.length > 1) messages.forEach(freeBytes);
+      }
     }
   };
 
@@ -187,6 +193,7 @@ export class MessageJoiner {
     };
     this.#calls.sendHeld(operation, { options, how, since: lastAt }).then(({ reply }) => {
       if (reply.kind !== "transacted") return fail(replyError(reply, operation));
+      freeValues(operation);
       for (const { resolve } of results) resolve();
     }, fail);
   }

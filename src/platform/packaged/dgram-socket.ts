@@ -8,6 +8,7 @@ import { createSocket, type Socket, type SocketOptions } from "node:dgram";
 import { lookup } from "node:dns";
 import { isIP } from "node:net";
 import type { Address } from "../../base/address.ts";
+import { freeBytes } from "../../base/bytes.ts";
 import { errorCode } from "../../base/error.ts";
 import { type OutgoingDatagram, splitSegments } from "../../base/network.ts";
 import { listenError } from "../listen-error.ts";
@@ -52,6 +53,7 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
       { host: isIpv6 ? address.replace(/^::ffff:(?=.*\.)/, "") : address, port },
       bytes,
     );
+    if (events.keepsBytes === false) freeBytes(bytes);
   });
   socket.on("error", onError);
   const sendAll = (datagrams: readonly OutgoingDatagram[]): void => {

@@ -13,7 +13,7 @@ export class WaitingMessages {
   #entries: { readonly message: DatagramToSend; since: Millis }[] = [];
 
   add(now: Millis, message: DatagramToSend): void {
-    // Only the sender of a streamed message promises not to modify the body.
+    // Only the body of a streamed message has been handed over.
     const body = message.streamedAt === undefined ? message.body.slice() : message.body;
     const entries = this.#entries;
     entries.push({ message: { ...message, body }, since: now });

@@ -14,7 +14,7 @@ import {
   streamLimits,
 } from "./packets.ts";
 
-/** Called for each complete message. The callback may retain `body`. */
+/** Called for each complete message. The callback owns `body`. */
 export type OnMessage = (code: number, body: Uint8Array) => void;
 
 /** A packet that arrived out of order, before some of the bytes that precede it. */
@@ -110,7 +110,6 @@ export class StreamReceiver {
     const header = this.#header;
     let at = packetHeaderBytes + this.#offset - offset;
     if (at < packet.length) this.#offset += packet.length - at;
-    let hasViews = false;
     while (at < packet.length) {
       if (this.#body === null) {
         header[this.#filledBytes++] = packet[at++]!;
@@ -121,8 +120,7 @@ export class StreamReceiver {
         this.currentBytes = length;
         if (at + length > packet.length) this.#body = new Uint8Array(length);
         else {
-          onMessage(header[0]!, packet.subarray(at, at + length));
-          hasViews = true;
+          onMessage(header[0]!, packet.slice(at, at + length));
           at += length;
         }
         continue;
@@ -137,7 +135,7 @@ export class StreamReceiver {
       this.#filledBytes = 0;
       onMessage(header[0]!, body);
     }
-    if (!hasViews) freeBytes(packet);
+    freeBytes(packet);
     return true;
   }
 

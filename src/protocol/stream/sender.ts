@@ -6,7 +6,8 @@
  * packets have been acknowledged. If no acknowledgement arrives at all, the sender requests one
  * with a small probe.
  */
-import { copyRange } from "../../base/bytes.ts";
+import { assert } from "../../base/assert.ts";
+import { copyRange, freeBytes } from "../../base/bytes.ts";
 import { addMs, distantPast, type Millis, millis, minTime, noDeadline } from "../../base/ids.ts";
 import { writeU32 } from "../../base/little-endian.ts";
 import { RoundTrip } from "../round-trip.ts";
@@ -161,7 +162,7 @@ export class StreamSender {
     return this.#roundTrip.timeoutMs(tuning.probeMs) + streamLimits.ackDelayMs;
   }
 
-  /** Appends a message to the stream. The body is not copied, so it must not be modified. */
+  /** Appends a message to the stream, which owns the body and frees it once it is delivered. */
   enqueue(queuedAt: Millis, code: number, body: Uint8Array): void {
     if (this.pendingBytes === 0) this.#waitingSince = queuedAt;
     this.#isSuspended = false;
@@ -232,7 +233,7 @@ export class StreamSender {
     let count = 0;
     while (count < messages.length && (messages[count + 1]?.start ?? this.#endOffset) <= offset)
       count += 1;
-    messages.splice(0, count);
+    for (const { body } of messages.splice(0, count)) freeBytes(body);
   }
 
   #addRoundTrip(now: Millis, mark: DeliveryMark, delayMs: number): void {
@@ -376,6 +377,9 @@ export class StreamSender {
     };
     for (let at = this.#indexOf(from); at < messages.length && messages[at]!.start < to; at++) {
       const { start, header, body } = messages[at]!;
+      // A freed body would leave the bytes of an earlier packet in its place.
+      const end = messages[at + 1]?.start ?? this.#endOffset;
+      assert(start + messageHeaderBytes + body.length === end, "a queued body has not been freed");
       copyPart(header, start);
       copyPart(body, start + messageHeaderBytes);
     }

@@ -153,7 +153,7 @@ export class Streams<Channel> {
 
   /**
    * Queues a message on a stream. Returns false if that would exceed a size or memory limit. The
-   * body is not copied.
+   * stream owns the body from now on.
    */
   enqueue(
     stream: Stream<Channel>,

@@ -178,6 +178,6 @@ function resized(old: Int32Array, words: number): Int32Array {
     buckets[to + 1] = old[from + 1]!;
   }
   // All shards grow at about the same time, so the old arrays would add up to a lot of garbage.
-  freeBytes(new Uint8Array(old.buffer));
+  if (old !== emptyShard) freeBytes(new Uint8Array(old.buffer));
   return buckets;
 }

@@ -332,7 +332,7 @@ export function fromNode(
   from = addressOf(node),
 ): ReplicaInput {
   const sender = { cluster, node, incarnation, role: "peer" } as const;
-  return { kind: "datagram", datagram: { from, sender, kind, body } };
+  return { kind: "datagram", datagram: { from, sender, kind, body: body.slice() } };
 }
 
 export function fromClient(

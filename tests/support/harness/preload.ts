@@ -4,6 +4,7 @@
  */
 import { afterAll, setDefaultTimeout } from "bun:test";
 import { removeLeftovers } from "../../../scripts/shared/leftovers.ts";
+import { setFreedBytesMin } from "../../../src/base/bytes.ts";
 
 /**
  * The timeout for every test, which overrides `--timeout`. It is long because it only has to catch
@@ -31,6 +32,8 @@ Bun.plugin({
 // Leave the repository root, because clients read ./data/secret by default and `npm start` creates
 // that file there.
 process.chdir(import.meta.dir);
+
+setFreedBytesMin(1);
 
 // Silence warnings, because many tests trigger the library's warnings on purpose.
 process.removeAllListeners("warning");

@@ -4,6 +4,7 @@
  * (world.ts), an outage in a full store (outage.ts), or coalescing jobs (coalescing.ts) or bursts of
  * messages (bursts.ts) under faults.
  */
+
 import { readFileSync } from "node:fs";
 import {
   choice,
@@ -14,6 +15,7 @@ import {
 } from "../../../scripts/shared/command-line.ts";
 import { say } from "../../../scripts/shared/programs.ts";
 import { hasRelease } from "../../../scripts/shared/releases.ts";
+import { setFreedBytesMin } from "../../../src/base/bytes.ts";
 import { runBursts } from "./bursts.ts";
 import { runCoalescing } from "./coalescing.ts";
 import { drawOutage, runOutage } from "./outage.ts";
@@ -24,6 +26,8 @@ import { formatProgram, type Program } from "./programs/program.ts";
 import { latestRelease, loadRelease, releasedBuild } from "./programs/released.ts";
 import { kindOf, shrink } from "./programs/shrink.ts";
 import { runRecipes } from "./world.ts";
+
+setFreedBytesMin(1);
 
 const { flags } = parseCommandLine({
   name: "verify recipes",

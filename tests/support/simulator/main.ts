@@ -7,6 +7,7 @@ import { pathToFileURL } from "node:url";
 import { buildSimulatorPage, simulatorPage } from "../../../scripts/build/pages.ts";
 import { integer, parseCommandLine, text, toggle } from "../../../scripts/shared/command-line.ts";
 import { shortRunEnvironment } from "../../../scripts/shared/programs.ts";
+import { setFreedBytesMin } from "../../../src/base/bytes.ts";
 import { errorMessage } from "../../../src/base/error.ts";
 import { RaftRecorder } from "../spec/raft-recorder.ts";
 import { prepareTlc } from "../spec/tlc.ts";
@@ -340,6 +341,7 @@ async function* lines(stream: ReadableStream<Uint8Array>): AsyncGenerator<string
 }
 
 async function main(): Promise<void> {
+  setFreedBytesMin(1);
   const options = parseOptions();
   if (options.workerIndex !== null) return runWorker(options, options.workerIndex);
   const summary = new Summary();

@@ -297,7 +297,8 @@ export class World<Model extends MachineModel = MachineModel> {
         this.durableStates.get(server.id)?.refresh();
         for (const input of inputs) {
           if (input.kind !== "datagram") continue;
-          this.trace.add(this.now, () => receivedToSexp(server.id, input.datagram));
+          const datagram = withOwnBody(input.datagram);
+          this.trace.add(this.now, () => receivedToSexp(server.id, datagram));
         }
       },
       onSend: (datagrams) => {
@@ -308,7 +309,7 @@ export class World<Model extends MachineModel = MachineModel> {
         );
         this.messages.check(server, durableState, datagrams);
         this.safety.levels.onSend(server, datagrams);
-        for (const datagram of datagrams) {
+        for (const datagram of datagrams.map(withOwnBody)) {
           this.trace.addToHash(crc32(datagram.body) ^ datagram.to.port);
           this.trace.add(this.now, () => sentToSexp(server.id, datagram));
         }
@@ -392,3 +393,9 @@ function startWithMisreads(server: SimServer): ReturnType<SimServer["start"]> {
     server.disk.misreads = null;
   }
 }
+
+/** The trace decodes a message only if it is printed, and the body has been freed by then. */
+const withOwnBody = <Message extends { readonly body: Uint8Array }>(message: Message): Message => ({
+  ...message,
+  body: message.body.slice(),
+});

@@ -108,7 +108,7 @@ test("a read that needs a node's feature level is sent to a node that is also kn
     const request = { operation: { kind: "identity" }, consistency: "linearizable", retryOf: null };
     core.submit({ ...request, deadline: millis(10_000) }, millis(0));
     expect(kindsSent()).not.toContain("request-batch");
-    core.receive({ from, sender, kind: "status-response", body }, millis(1));
+    core.receive({ from, sender, kind: "status-response", body: body.slice() }, millis(1));
     expect(kindsSent()).toContain("request-batch");
   }
 });

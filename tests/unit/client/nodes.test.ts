@@ -125,7 +125,12 @@ test("a node counts as silent if a different cluster responds at its address", (
   const body = statusResponseSchema.encode({ id: 1, text: "(node 1)" });
   const receive = (cluster: number) => {
     const sender = { cluster, node: nodeId(1), incarnation: 1, role: "client" } as const;
-    const datagram = { from: node!.address, sender, kind: "status-response", body } as const;
+    const datagram = {
+      from: node!.address,
+      sender,
+      kind: "status-response",
+      body: body.slice(),
+    } as const;
     return transport.receive(datagram, at(10));
   };
   expect(receive(6)?.message).toMatchObject({ kind: "other-cluster", cluster: 6, parent: 0 });

@@ -65,6 +65,16 @@ test.each([0, 300, 4086, 4087, 100_000])("a body of %d bytes arrives unchanged",
   expect(atNode.received.map(({ body }) => body)).toEqual([length, 1, length].map(bytesOf));
 });
 
+test("a streamed body and a long batch are freed, and the receiver owns what it gets", () => {
+  const { atNode, openClient, deliver, posted } = connect();
+  const [streamed, plain] = [bytesOf(5000), bytesOf(50)];
+  openClient().send([message(nodeAddress, streamed, true), message(nodeAddress, plain)]);
+  const [batch] = posted.toNode;
+  deliver();
+  expect([streamed.length, plain.length, batch.buffer.detached]).toEqual([0, 50, true]);
+  expect(atNode.received.map(({ body }) => body.buffer.byteLength)).toEqual([5000, 50]);
+});
+
 test("a response reaches only the client that sent the request, and comes from the address that the client used", () => {
   const { atNode, openClient, deliver } = connect();
   const clients = [openClient(), openClient(), openClient()];
@@ -121,7 +131,7 @@ function stepsOf(count: number, sentBytes: number, kind = "watch-events"): numbe
     deferred.pop()!();
     totals.push(atNode.received.length);
   }
-  expect(atNode.received.map(({ body }) => body[0])).toEqual(bodies.map((body) => body[0]));
+  expect(atNode.received.map(({ body }) => body[0])).toEqual([...bodies.keys()]);
   return totals.map((total, at) => total - (totals[at - 1] ?? 0)).filter((step) => step > 0);
 }
 
@@ -158,8 +168,12 @@ test("a burst waits for the time that its events take, up to a limit, but occasi
 
 test("a watch's acknowledgement passes the writes that are waiting for the end of a pause", () => {
   const { atNode, openClient, deliver, deferred } = connect();
-  const write = message(nodeAddress, new Uint8Array(1 << 20), true);
-  openClient().send([write, write, { ...message(nodeAddress, bytesOf(5)), kind: "watch-request" }]);
+  const write = () => message(nodeAddress, new Uint8Array(1 << 20), true);
+  openClient().send([
+    write(),
+    write(),
+    { ...message(nodeAddress, bytesOf(5)), kind: "watch-request" },
+  ]);
   deliver();
   expect(atNode.received.map(({ kind }) => kind)).toEqual(["request-batch", "watch-request"]);
   expect(deferred).toHaveLength(1);

@@ -107,6 +107,26 @@ test("in an application's thread, traffic triggers collections at intervals prop
   expect(collections).toBe(10);
 });
 
+test("in a thread that measures its buffers, large ones trigger a collection only if they stay", () => {
+  const heap = { bufferBytes: 0, collections: 0 };
+  const collector = new GarbageCollector({
+    ...{ now: () => 0, residentBytes: null, measuresBuffers: true },
+    objectBytes: () => heap.bufferBytes,
+    collect: () => {
+      heap.bufferBytes = 0;
+      return heap.collections++;
+    },
+  });
+  collector.setMemoryMax(640 * mib);
+  for (let count = 0; count < 110; count++) collector.onTraffic(mib);
+  expect(heap.collections).toBe(0);
+  for (let count = 0; count < 110; count++) {
+    heap.bufferBytes += mib;
+    collector.onTraffic(mib);
+  }
+  expect(heap.collections).toBe(10);
+});
+
 test("in a thread, small inputs trigger collections only if they allocate many objects", () => {
   const heap = { garbageBytes: 0, peakBytes: 0, collections: 0 };
   const collector = new GarbageCollector({

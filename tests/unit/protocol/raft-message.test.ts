@@ -198,7 +198,10 @@ test("an encoded append is reused for another follower only if its content is id
   ]) {
     const cache = new AppendCache();
     const first = encodeMessage(append, cache);
-    expect(encodeMessage({ ...append, to: 3 }, cache)).toBe(first);
+    // The second follower's entries are not read, and it gets bytes of its own.
+    const second = encodeMessage({ ...append, to: 3, entries: [null, null] }, cache);
+    expect(second).toEqual(first);
+    expect(second.buffer).not.toBe(first.buffer);
     const other = { ...append, ...difference };
     expect(encodeMessage(other, cache)).toEqual(encodeMessage(other));
     expect(first).toEqual(encodeMessage(append));

@@ -188,7 +188,7 @@ export class End {
       ...{ to: other.address, receiver: this.#receiver(other), streamedAt: this.#path.clock.now() },
       kind: kind ?? this.#kind(other, ["append-request", "request-batch", "response-batch"]),
     };
-    this.#send(bodies.map((body) => ({ ...envelope, body })));
+    this.#send(bodies.map((body) => ({ ...envelope, body: body.slice() })));
   }
 
   /**

@@ -58,7 +58,7 @@ describe("message delivery", () => {
     expect(arrivedAt(two)).toEqual(sumsOf(bodies));
   });
 
-  test("the encrypted and decrypted packets of a large message are freed, except packets that hold a whole message", () => {
+  test("a delivered message is freed, and so are its encrypted and decrypted packets", () => {
     const { path, one, two } = start();
     // Warm up the stream, because packets grow as long as none are lost.
     one.stream(two, [bodyOf(2 * mebibyte)]);
@@ -73,7 +73,7 @@ describe("message delivery", () => {
     one.stream(two, bodies);
     path.runUntil(() => two.streamed.length === bodies.length);
     expect(arrivedAt(two)).toEqual(sumsOf(bodies));
-    expect(freedBytes / (2 * mebibyte)).toBeWithin(1.5, 2.01);
+    expect(freedBytes / (2 * mebibyte)).toBeWithin(3, 3.01);
   });
 
   test("a message of the maximum size arrives, and a larger one is dropped and counted", () => {

@@ -81,7 +81,9 @@ export class Process {
 
   stream(to: Address, receiver: number, kind: DatagramKind, body: Uint8Array): void {
     const { now } = this.#wire;
-    this.channel.send(now, [{ to, receiver: receiver as NodeId | 0, kind, body, streamedAt: now }]);
+    this.channel.send(now, [
+      { to, receiver: receiver as NodeId | 0, kind, body: body.slice(), streamedAt: now },
+    ]);
   }
 
   receive({ from, bytes }: Omit<Sent, "to">): void {

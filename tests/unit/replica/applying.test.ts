@@ -50,9 +50,8 @@ test("a follower that receives input in every turn postpones applying entries by
   const lone = new LoneReplica();
   lone.receive(append(0, 3, 0));
   lone.finishSyncs();
-  const again = lone.fromPeer(append(3, 0, 3));
   const applied = [1, 2, 3].map(() => {
-    lone.replica.handle(now, [{ kind: "tick" }, again]);
+    lone.replica.handle(now, [{ kind: "tick" }, lone.fromPeer(append(3, 0, 3))]);
     return Number(lone.replica.applied);
   });
   expect(applied).toEqual([0, 0, 3]);

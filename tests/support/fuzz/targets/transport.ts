@@ -163,7 +163,7 @@ export const streams: Target = {
         });
         for (const [at, packet] of packets.entries()) {
           all.flush(now);
-          if (!hasFailed) all.onPacket(now, stream, packet, () => note("message"));
+          if (!hasFailed) all.onPacket(now, stream, packet.slice(), () => note("message"));
           if (hasFailed) return;
           if (at > 50) continue;
           const range = () => ({

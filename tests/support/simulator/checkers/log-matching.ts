@@ -91,7 +91,8 @@ export class LogMatchingChecker {
     if (known !== undefined) return this.#compare(known, { entry, before: beforeTerm }, where);
     const observation = { at: this.#now(), jumps: this.#clockJumps };
     this.#known.set(name, {
-      entry,
+      // A server frees a command's body when it compacts its log.
+      entry: entry.kind === "command" ? { ...entry, body: entry.body.slice() } : entry,
       before: beforeTerm,
       observation: source.isDisk ? null : observation,
     });
