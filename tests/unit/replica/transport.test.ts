@@ -13,12 +13,12 @@ const addresses = new Map([one, two].map((id) => [id, { host: "10.0.0.1", port: 
 
 const transportOf = (
   me: typeof one,
-  { servesClients = true, counters = new Counters() } = {},
+  { servesClients = true, counters = new Counters(), joinAddresses = [] } = {},
 ): ReplicaTransport =>
   new ReplicaTransport({
     codec: storeCodec,
     settings: {
-      ...{ me, cluster: 7, incarnation: me, addresses },
+      ...{ me, cluster: 7, incarnation: me, addresses, joinAddresses },
       datagramBytesMax: 1200,
     },
     incarnations: new Map(),
@@ -27,6 +27,23 @@ const transportOf = (
     report: () => {},
     servesClients,
   });
+
+test("each address of a silent peer gets an append with a body of its own, which its stream frees", () => {
+  const sender = transportOf(one, { joinAddresses: [{ host: "10.0.0.9", port: 7102 }] });
+  const previous = { index: 0, term: 0 };
+  sender.sendMessage({
+    kind: "append-request",
+    from: one,
+    to: two,
+    term: 1,
+    commitIndex: 0,
+    previous,
+    entries: [],
+  });
+  const [first, second] = sender.drainDatagrams(millis(0));
+  expect(second.body).toEqual(first.body);
+  expect(second.body.buffer).not.toBe(first.body.buffer);
+});
 
 test("a large append arrives intact even if other messages are encoded while it is being sent", () => {
   const [sender, receiver] = [transportOf(one), transportOf(two)];
