@@ -14,9 +14,10 @@ import {
   type Reply,
 } from "../operations/command.ts";
 import { chooseJump } from "../operations/revision-jump.ts";
+import type { KeyChange } from "./batches.ts";
 import type { Destination } from "./destination.ts";
 import { JobKeys } from "./job-keys.ts";
-import { hasRevision, type KeyChange, type LiveKeys } from "./live-keys.ts";
+import { hasRevision, type LiveKeys } from "./live-keys.ts";
 import { NewLeases } from "./new-leases.ts";
 import { expiryOf, SavedExpiry } from "./saved-expiry.ts";
 

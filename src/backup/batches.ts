@@ -1,7 +1,27 @@
 /** Divides the changes of an import or a restore into batches. */
 
-import { batchKeysMax } from "./destination.ts";
-import type { KeyChange } from "./live-keys.ts";
+import type { Revision } from "../base/ids.ts";
+import type { SavedLease } from "./export-format.ts";
+
+/**
+ * A key to write or delete. If `value` is null, the key is deleted, and `lease` is its current
+ * lease.
+ */
+export type KeyChange = {
+  readonly key: string;
+  readonly value: Uint8Array | null;
+  readonly lease?: SavedLease | undefined;
+  /** True if the key is known to exist in the destination store. */
+  readonly exists?: boolean;
+  /**
+   * Writes the key only if it still has this revision, where 0 means that it does not exist. Null
+   * means that the key is already known to have changed.
+   */
+  readonly ifRevision?: Revision | null | undefined;
+};
+
+/** Maximum number of keys in a batch, which keeps each transaction short. */
+export const batchKeysMax = 512;
 
 /**
  * Maximum total size of the keys and values in a batch. A single key-value pair that exceeds this

@@ -16,9 +16,6 @@ type Sent = {
   readonly onBehalfOf?: string;
 };
 
-/** Maximum number of keys in a batch, which keeps each transaction short. */
-export const batchKeysMax = 512;
-
 export type DestinationOptions = {
   readonly connection: Connection;
   /**

@@ -37,28 +37,10 @@ import { isCounterKey } from "../operations/counter-keys.ts";
 import { splitLeaseId } from "../operations/lease-tags.ts";
 import { parseLockEntry } from "../operations/lock-keys.ts";
 import { queuePrefixOf, queuesPrefix } from "../operations/queues/names-in-keys.ts";
+import { batchKeysMax, type KeyChange } from "./batches.ts";
 import type { Destination } from "./destination.ts";
-import { batchKeysMax } from "./destination.ts";
-import type { SavedLease } from "./export-format.ts";
 import { holdsQueueData, importMarkOf, queueOfKey } from "./job-keys.ts";
 import { expiryOf } from "./saved-expiry.ts";
-
-/**
- * A key to write or delete. If `value` is null, the key is deleted, and `lease` is its current
- * lease.
- */
-export type KeyChange = {
-  readonly key: string;
-  readonly value: Uint8Array | null;
-  readonly lease?: SavedLease | undefined;
-  /** True if the key is known to exist in the destination store. */
-  readonly exists?: boolean;
-  /**
-   * Writes the key only if it still has this revision, where 0 means that it does not exist. Null
-   * means that the key is already known to have changed.
-   */
-  readonly ifRevision?: Revision | null | undefined;
-};
 
 /** Describes the saved store that the keys come from. */
 export type Origin = {

@@ -1,11 +1,12 @@
 /** Compares the saved keys with the store's keys, and counts what a restore does with them. */
 import { type KeyVersion, listAllKeys, noLease } from "../../operations/command.ts";
 import { BatchWriter } from "../batch-writer.ts";
+import type { KeyChange } from "../batches.ts";
 import { compareKeys, type Difference, type Page } from "../difference.ts";
 import { savedLeaseOf } from "../export-format.ts";
 import { isQueueKey } from "../job-keys.ts";
 import { KeyExamples } from "../key-copy.ts";
-import { type KeyChange, LiveKeys } from "../live-keys.ts";
+import { LiveKeys } from "../live-keys.ts";
 import { isSelected, type Loaded } from "../load.ts";
 import type { SavedExpiry } from "../saved-expiry.ts";
 import { type Inputs, isWhole } from "./context.ts";

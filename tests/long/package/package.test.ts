@@ -285,6 +285,13 @@ for (const [name, runtime] of Object.entries({ Bun: process.execPath, "Node.js":
     },
   );
 
+test("the BullMQ adapter does not bundle the protocol or the store", () => {
+  const adapter = join(folder, "node_modules", "rusty-boat", "adapters", "bullmq.cjs");
+  const modules = readFileSync(adapter, "utf8").match(/^\/\/ \S+$/gm)!;
+  expect(modules).toContain("// src/adapters/bullmq.ts");
+  expect(modules.filter((path) => /node_modules|src\/(protocol|store)\//.test(path))).toEqual([]);
+});
+
 test("the package contains the embedded worker's code for Node.js once", () => {
   const installed = join(folder, "node_modules", "rusty-boat");
   const files = readdirSync(installed).filter((file) => file.startsWith("embedded-worker"));

@@ -10,8 +10,9 @@
 import { Backup } from "../../../src/backup/backup.ts";
 import { DamagedBackupError } from "../../../src/backup/backup-file.ts";
 import { BatchWriter } from "../../../src/backup/batch-writer.ts";
+import type { KeyChange } from "../../../src/backup/batches.ts";
 import { Destination, type DestinationOptions } from "../../../src/backup/destination.ts";
-import { type KeyChange, LiveKeys } from "../../../src/backup/live-keys.ts";
+import { LiveKeys } from "../../../src/backup/live-keys.ts";
 import { loadBackup } from "../../../src/backup/load.ts";
 import { restoreBackup } from "../../../src/backup/restore/restore.ts";
 import type { RestorePoint } from "../../../src/backup/restore-point.ts";

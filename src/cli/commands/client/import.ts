@@ -8,13 +8,13 @@
 
 import { statSync } from "node:fs";
 import { BatchWriter } from "../../../backup/batch-writer.ts";
-import { Batches } from "../../../backup/batches.ts";
+import { Batches, type KeyChange } from "../../../backup/batches.ts";
 import { Destination } from "../../../backup/destination.ts";
 import { ExportChecksum, exportVersion } from "../../../backup/export-format.ts";
 import { ImportParser, type ImportRemarks, importFormats } from "../../../backup/import-parser.ts";
 import { isQueueKey } from "../../../backup/job-keys.ts";
 import { describeSyntaxError, type JsonRecord, JsonRecords } from "../../../backup/json-records.ts";
-import { type KeyChange, LiveKeys } from "../../../backup/live-keys.ts";
+import { LiveKeys } from "../../../backup/live-keys.ts";
 import { ReservedKeys, renamedKey } from "../../../backup/reserved-keys.ts";
 import { unprotectedError } from "../../../backup/restore/access.ts";
 import { expiryOf } from "../../../backup/saved-expiry.ts";
