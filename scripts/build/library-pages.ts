@@ -47,6 +47,14 @@ function entriesOf(topic: Topic, all: readonly ReferenceEntry[]): readonly Refer
   );
 }
 
+/** Lists of contents name a class instead of its members, unless the class spans several pages. */
+const isListed = ({ name }: ReferenceEntry): boolean =>
+  !name.includes(".") || /^(Boat|Queue)\./.test(name);
+
+/** Returns true for a comment such as "Options for `put`." under the heading `PutOptions`. */
+const repeatsName = (block: string, name: string): boolean =>
+  block.toLowerCase() === `options for \`${name.replace(/Options$/, "").toLowerCase()}\`.`;
+
 function topicPage(
   topic: Topic,
   entries: readonly ReferenceEntry[],
@@ -60,14 +68,21 @@ function topicPage(
   const describe = ({ name, blocks }: ReferenceEntry): readonly string[] => {
     const example = examples.get(name);
     const exampleBlocks = example === undefined ? [] : ["Example:", `\`\`\`ts\n${example}\n\`\`\``];
-    return [`### ${name}`, ...blocks, ...exampleBlocks];
+    return [
+      `### ${name}`,
+      ...blocks.filter((block) => !repeatsName(block, name)),
+      ...exampleBlocks,
+    ];
   };
   return [
     `# ${topic.title}`,
-    `${topic.introduction} This page is part of the generated [library reference](../library.md).`,
-    sections
-      .map((section) => `- **${section.title}:** ${section.entries.map(link).join(", ")}`)
-      .join("\n"),
+    topic.introduction,
+    [
+      ...sections.map(
+        ({ title, entries }) => `- **${title}:** ${entries.filter(isListed).map(link).join(", ")}`,
+      ),
+      "- [Other topics](../library.md)",
+    ].join("\n"),
     ...sections.flatMap((section) => [`## ${section.title}`, ...section.entries.flatMap(describe)]),
   ];
 }
@@ -77,9 +92,7 @@ function indexPage(entries: readonly ReferenceEntry[]): readonly string[] {
     const page = `library/${topic.file}.md`;
     const pageEntries = entriesOf(topic, entries);
     const calls = pageEntries
-      .filter(
-        ({ name, isType }) => !isType && (!name.includes(".") || /^(Boat|Queue)\./.test(name)),
-      )
+      .filter((entry) => !entry.isType && isListed(entry))
       .map((entry) => linkTo(entry, pageEntries, page));
     return `| [${topic.title}](${page}) | ${calls.join(", ")} |`;
   });

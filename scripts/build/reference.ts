@@ -92,7 +92,7 @@ function describeExport({ name, node }: Export): readonly ReferenceEntry[] {
 
 /**
  * Returns one entry per class member. An overload without a comment is added to the code block of
- * the previous overload.
+ * the previous overload, and one that repeats an earlier signature is left out.
  */
 function describeMembers(className: string, members: readonly Node[]): readonly ReferenceEntry[] {
   const nameOf = (member: Node): string => `${className}.${/\w+(?=[?(<:])/.exec(codeOf(member))}`;
@@ -100,6 +100,7 @@ function describeMembers(className: string, members: readonly Node[]): readonly 
     const blocks: string[] = [];
     for (const overload of overloads) {
       const code = codeOf(overload);
+      if (blocks.includes(codeBlock(code))) continue;
       const comment = commentOf(overload);
       if (comment !== null) blocks.push(comment, codeBlock(code));
       else if (blocks.length === 0) missing.push(name);

@@ -734,9 +734,9 @@ export class Boat {
    *
    * The client first lets running jobs finish. Next, it aborts any callbacks that are running under
    * its locks and waits for those callbacks to return. Finally, the client waits for its
-   * earlier writes, releases all locks and leases, and closes its connection. It cancels writes that
-   * would keep a lock from being released in time, and warns if a lock stays held. Other pending calls
-   * fail before `dispose` resolves. Keys written with `ttlMs` are kept. An embedded node transfers its leadership and stops.
+   * earlier writes, releases all locks and leases, and closes its connection. Keys written with
+   * `ttlMs` are kept. An embedded node transfers its leadership and stops. For the details, see
+   * docs/reference/package.md.
    *
    * If you pass options, the result lists the jobs that had to be aborted. Those jobs will run
    * again.

@@ -82,8 +82,7 @@ export type ExpireOptions = CallOptions & {
 export type IncrementOptions = CallOptions & {
   /**
    * The key's TTL in milliseconds. It is set only if the key has neither an expiry nor a lease, so
-   * later increments do not extend the key's lifetime. Below feature level 10, it is set only if
-   * this increment creates the key.
+   * later increments do not extend the key's lifetime.
    */
   readonly ttlMs?: number;
   /**

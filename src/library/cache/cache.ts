@@ -87,11 +87,11 @@ const atCacheLevel: SendOptions = { levelMin: cacheLevel };
 
 /**
  * A cache, returned by `boat.cache`. Its entries may disappear at any time, oldest write first. They
- * never cause another write to be rejected. Requires feature level 9.
+ * never cause another write to be rejected.
  *
  * Once a `put`, `delete` or `clear` has resolved, no later read on any client returns the older value.
- * At feature level 10, repeated hits come from the client's memory, and replacing or deleting an
- * entry can take about 10 ms longer while another client is reading the cache.
+ * Repeated hits come from the client's memory, and replacing or deleting an entry can take about
+ * 10 ms longer while another client is reading the cache.
  */
 export class Cache {
   readonly #host: CacheHost;
@@ -114,7 +114,7 @@ export class Cache {
    *
    * Concurrent misses of one client share one load, unless it has taken more than 30 seconds. If any
    * client writes the key or clears the cache during a load, the loaded value is not stored, and
-   * later calls do not share it. Below feature level 10, only this client's writes have that effect.
+   * later calls do not share it.
    * If the read times out, the call emits a warning and loads the value.
    */
   async getOrLoad<T>(
