@@ -1,6 +1,9 @@
 /**
  * `bun run verify deployment`: follows the deployment guides in real containers. It first installs
  * what it needs, and then runs itself again in namespaces that have no network.
+ *
+ * With Compose and with systemd, it also writes from every node, restarts and replaces nodes,
+ * restores a lost cluster, and upgrades from the last release.
  */
 import { cpSync, existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

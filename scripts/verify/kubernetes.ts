@@ -16,6 +16,7 @@ const { flags, usageError } = parseCommandLine({
   name: "verify kubernetes",
   description: `Runs the Kubernetes commands of docs/deploy as written, in new namespaces that it deletes afterward. It needs
 kubectl, curl, local port 7200, and a cluster that has a default storage class and can pull the three images.
+Run it on an otherwise idle machine, because nodes that get too little CPU time fail calls and lose locks.
 Exit code 1: a scenario has failed, or could not be run.`,
   flags: {
     context: text("NAME", "the kubectl context of the cluster (required)"),

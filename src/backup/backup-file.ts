@@ -39,6 +39,12 @@
  *
  * END (kind 2), the last block, with no payload
  * ```
+ *
+ * The versions in a page are a MessagePack value:
+ *
+ *    [last revision, [[lease, TTL], …], [[key, revision, created, version, lease, value], …]]
+ *
+ * The value of a deletion is nil. A lease tag, `expiresAt` and `changedAt` may follow the value.
  */
 import { concat, emptyBytes, fromBinaryString, toBinaryString } from "../base/bytes.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";

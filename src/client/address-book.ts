@@ -4,6 +4,9 @@
  *
  * A client keeps its nodes in an address book (nodes.ts), and so does a `ClusterObserver`. A
  * gateway's relay reads the book of the gateway's client.
+ *
+ * A client forgets a former address after three seconds in which it is silent and missing from the
+ * member lists. It trusts a list only if the sender belongs to its store and hears from a majority.
  */
 import { type Address, isNumericHost } from "../base/address.ts";
 import { AddressMap } from "../base/address-map.ts";

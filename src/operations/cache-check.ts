@@ -37,6 +37,9 @@ export type CacheChecked<Found> = {
   readonly found: Found | null;
   /** No write other than a fill has named the key after this index (store/caches/write-log.ts). */
   readonly writtenAt: LogIndex;
-  /** Only the leader grants a window, and only to a caller that may read the whole cache. */
+  /**
+   * Only the leader grants a window, and only for a linearizable read by a caller that may read the
+   * whole cache.
+   */
   readonly window?: GrantedWindow | undefined;
 };

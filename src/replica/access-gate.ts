@@ -10,6 +10,11 @@
  *   therefore applies everything that was committed before the key's first use on this connection.
  * - A server that has not heard from its leader for `staleMsMax` may have missed a revocation. That
  *   server therefore stops serving data to clients that use named keys.
+ *
+ * An operator can act on behalf of another identity. Names that begin with `/` are reserved for
+ * etcd clients. While etcd authentication is disabled, any role key may act on behalf of an etcd
+ * client, and such requests have the rights of the sender's role key. Once authentication is
+ * enabled, only the `operator` key may do so.
  */
 import type { Address } from "../base/address.ts";
 import { unreachable } from "../base/assert.ts";

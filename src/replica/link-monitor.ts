@@ -5,6 +5,9 @@
  * Once a second, each member sends a numbered probe to every other member, and the recipient
  * replies. Followers exchange no other messages. Without these probes, a broken link between two
  * followers would therefore go unnoticed until the next election.
+ *
+ * After a membership change, a member that has lost its leader probes five times a second, so that
+ * a wiped first node hears it before creating a cluster.
  */
 import { addMs, type Millis, type NodeId } from "../base/ids.ts";
 import type { LinkReport } from "../protocol/activity.ts";

@@ -7,6 +7,9 @@
  * fill it exactly and the conditions below hold. Where a level is given, it is the minimum feature
  * level for that block.
  *
+ * The writer starts a new keys, sessions or leases block as soon as the current block has reached
+ * 32 KiB. In a keys block, only the keys and values count toward this size.
+ *
  * STORE BLOCK (kind 19): exactly one, which comes first.
  *
  *     0  u48  cluster time of the last command
@@ -71,6 +74,13 @@
  *          Present if the key length needs more than 16 bits, or there is a tag or an author.
  *          key, value
  * ```
+ *
+ * The keys blocks contain one item for each readable version of each key. The keys that have not
+ * changed since the oldest readable revision come first, in byte order. They are followed by every
+ * change since that revision, in order. A key has one change in a revision, except that a message
+ * at level 9 is a put and a delete. The first change to each key is preceded by the version that it
+ * replaced. At level 9 and above, a cache entry's version that has been replaced or deleted has an
+ * empty value and no lease.
  *
  * SESSIONS BLOCK (kind 17): see machine/session-blocks.ts. The replies use the encoding in
  * encoding.ts.

@@ -1,4 +1,11 @@
-/** The scenarios for the Kubernetes sections of the guides in docs/deploy. */
+/**
+ * The scenarios for the Kubernetes sections of the guides in docs/deploy.
+ *
+ * A client in a second namespace writes and holds a lock throughout. An upgrade from the last
+ * release and ten rolling restarts must cost it no call or lock. Replacing a lost volume, and
+ * growing to five nodes and back, must lose no acknowledged write. The check also restores a backup
+ * from a mock S3 server, and runs three embedded nodes.
+ */
 import { createSecret, fromManual, type Scenario, type Step, step } from "../deployment/steps.ts";
 
 const guide = (place: string, block?: number): Step => fromManual(`deploy/${place}`, block);

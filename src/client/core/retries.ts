@@ -1,6 +1,10 @@
 /**
  * Decides when a request that has been sent is queued again: after its response timeout, after a
  * backoff, or once its node appears to be down. It never completes a request.
+ *
+ * While a request is in a stream's backlog, the client does not resend it. It suspects the node if
+ * that stream acknowledges nothing for about half a second, or for longer on a link with a long
+ * round trip. No timeout depends on the size of the request.
  */
 
 import { exponentialBackoff } from "../../base/duration.ts";

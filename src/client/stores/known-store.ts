@@ -4,6 +4,13 @@
  *
  * Every batch of responses and every status identifies the sending node's store. A single node can
  * lag, so the client only switches to another store after a reply that required a quorum.
+ *
+ * The client acquires no lock in a new store until that store has reached the highest revision that
+ * the client has seen. If the earlier store was past revision 1, the new store's revision must also
+ * have reached 2^32. In practice, only a revision jump produces such a high revision. There is one
+ * exception, for a store that the client has used before or has found to be the real one. Unless
+ * the client has seen a successor of that store, its revision only has to reach the client's
+ * highest fencing token.
  */
 import { noRevision, noStore, type StoreId } from "../../base/ids.ts";
 import type { Compare, Operation } from "../../operations/command.ts";

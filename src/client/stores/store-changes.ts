@@ -3,6 +3,11 @@
  * client holds back messages from these nodes until a quorum confirms the new store, and then
  * switches to that store. It does not acquire fencing tokens from the new store if they could be
  * lower than the tokens that an earlier store issued.
+ *
+ * If a verdict (store-verdict.ts) says that the other store is not the real one, a client waits a
+ * minute for its own store. A restored copy is exempt once most of the original's ports are closed.
+ * A client goes back to the predecessor of a store that an operator has recovered or restored only
+ * if another cluster responds at the addresses of all members.
  */
 import { addMs, distantPast, type Millis, noStore } from "../../base/ids.ts";
 import type { Reply } from "../../operations/command.ts";

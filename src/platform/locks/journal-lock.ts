@@ -6,6 +6,9 @@
  * other lock. The executable takes the SQLite lock too (file-lock.ts), but an embedded node cannot.
  * Instead, an embedded node "seals" the journal by replacing the database with a text file, which
  * SQLite refuses to open.
+ *
+ * Sealing is safe only if no node of release 0.1.0 is using the journal. An embedded node therefore
+ * seals only journals that it created itself, and journals at feature level 2 or higher.
  */
 import { linkSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -2,6 +2,11 @@
  * Manages the timers and memory limits for all of a process's streams. A stream delivers one
  * channel's messages exactly once and in order, as fast as the path allows. When the channel
  * closes, the stream closes with it and any undelivered messages are lost.
+ *
+ * All of a node's client streams share one memory limit, in addition to each stream's own. At the
+ * shared limit, the node closes a stalled client's channel after only 1 s, but can still send 16
+ * KiB to each client. A reply to a read in the log may exceed both limits by as much again, because
+ * a retry could see later writes.
  */
 
 import { addMs, distantPast, type Millis, minTime, noDeadline } from "../../base/ids.ts";

@@ -4,6 +4,12 @@
  *
  * Large, small and coordination writes each have their own rate limit, so one kind cannot starve
  * another.
+ *
+ * A `slow-writes` message asks the leader to throttle writes for one election timeout. A follower
+ * sends this message every 50 ms while it is writing a snapshot and its backlog is more than half
+ * full. The `step` field says how much to throttle. The leader ignores the request while a quorum
+ * that has caught up asks for less. While a follower is loading a snapshot, it sends `step` 0,
+ * which throttles nothing, but tells the leader that the follower has not stalled.
  */
 import { addMs, distantPast, type Millis, millis } from "../../base/ids.ts";
 import {

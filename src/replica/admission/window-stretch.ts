@@ -7,6 +7,8 @@
  *
  * Overloaded followers also leave the leader idle, and then a wider window would only delay the
  * other clients. If there are any, the latency counts only as far as fsyncs explain it.
+ *
+ * The stretch is limited to 1.5 s of work, because more could cost the next client its lock.
  */
 
 import { assert } from "../../base/assert.ts";

@@ -9,6 +9,9 @@
  * When there are no leases, the full idle time is added to cluster time, provided that the wall
  * clock shows the same elapsed time. If the idle time were not added, cluster time would fall
  * behind. The next request would then have to wait for a log entry that sets the time.
+ *
+ * Before a node that has slept handles the next request, it checks its files, the free disk space
+ * and the wall-clock time.
  */
 import { addMs, distantPast, type Millis } from "../../base/ids.ts";
 import { timeLevel } from "../../machine/feature-level.ts";

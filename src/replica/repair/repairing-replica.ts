@@ -65,7 +65,7 @@ export const repairTiming = {
   unavailableAnswersMin: 3,
   /**
    * How long the server keeps answering other servers' repair requests after its own repair has
-   * failed.
+   * failed, because they may need its entries.
    */
   serveAfterFailureMs: 3000,
   /** Maximum number of consecutive retries for one snapshot chunk. */

@@ -1,6 +1,11 @@
 /**
  * Keeps a store below feature level 9 while it has keys under the prefixes of caches or channels. At
  * that level, an eviction or a message could delete them, and named keys could read them.
+ *
+ * The leader refuses the raise while one of the prefixes holds keys, and delays it while a command
+ * that mentions one of them is in the log but not yet applied. `cluster recover` makes the same
+ * check. The raise also compacts the history up to the last change under these prefixes, which
+ * watches and backups would otherwise skip.
  */
 import { type FeatureLevel, featureLevel, maxRevision } from "../../base/ids.ts";
 import { cacheLevel, latestLevel } from "../../machine/feature-level.ts";

@@ -4,6 +4,9 @@
  * readings give a range for the true time. The lower bound is the latest time that a majority of
  * the clocks have reached. The upper bound is the earliest time that a majority have not yet
  * passed.
+ *
+ * At the start of a term, and when its own clock jumps, the leader holds requests until a majority
+ * of the nodes have reported their clocks.
  */
 import { addMs, distantPast, type Millis, type NodeId, type Term } from "../../base/ids.ts";
 import type { Announcement } from "../../protocol/peer-messages.ts";

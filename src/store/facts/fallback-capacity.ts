@@ -4,7 +4,8 @@
  * A limit on a parent cgroup lowers a node's default memory. Earlier releases did not see that
  * limit, or let an embedded node use all of it, so their stores and backups can be larger than the
  * lower quota. To keep them working, the node falls back to the capacity that such a release had.
- * A store never moves to a larger capacity by filling the one that it has.
+ * A store never moves to a larger capacity by filling the one that it has. It returns to the usual
+ * capacity once it takes less than 80% of the lower quota.
  */
 import { must } from "../../base/assert.ts";
 import type { FeatureLevel } from "../../base/ids.ts";

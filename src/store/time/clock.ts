@@ -16,6 +16,13 @@
  * Setting the wall clock back, or correcting it, changes the difference between wall-clock time and
  * real time. At feature level 4 and above, the store then adjusts the TTLs that expire at a fixed
  * time, and workers adjust the jobs that run at a fixed time (library/queue/moments.ts).
+ *
+ * When wall-clock time jumps forward, real time normally advances by the same amount. There are two
+ * exceptions:
+ *
+ * - Wall-clock time jumped backward earlier, and the forward jump merely reverses that change.
+ * - The nodes' clocks disagreed until the forward jump, and a TTL or delay may have started while
+ *   they disagreed.
  */
 import type { Millis } from "../../base/ids.ts";
 import { realTimeMin, type TimeCommand } from "../../operations/clock-operations.ts";
