@@ -171,9 +171,11 @@ async function bundle(path: string, options: Partial<BuildConfig>): Promise<stri
     ...options,
   });
   // The bundler marks each module with its path, which must not depend on where packages are
-  // installed.
+  // installed, or on the working directory.
   const code = await outputs[0]!.text();
-  return code.replaceAll(/^\/\/ \S.*\/node_modules\//gm, "// node_modules/");
+  return code
+    .replaceAll(/^\/\/ \S.*\/node_modules\//gm, "// node_modules/")
+    .replaceAll(/^\/\/ (\.\.\/)+src\//gm, "// src/");
 }
 
 /** Returns the code of the embedded node's worker. */
