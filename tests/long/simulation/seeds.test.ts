@@ -182,8 +182,8 @@ test("a leader that is outside the healed majority and cannot commit is cut off,
     return true;
   };
   // Whether an outside server ends up as leader depends on the seed and on the workload, so search
-  // for such a seed.
-  expect(Array.from({ length: 500 }, (_, at) => 62 + at).some(isCutOff)).toBe(true);
+  // for such a seed. Only one in several hundred is, so the search starts at a known one.
+  expect(Array.from({ length: 1000 }, (_, at) => 662 + at).some(isCutOff)).toBe(true);
 });
 
 test("the time checker allows a single server to reuse a term that a power cut has erased", () => {
