@@ -19,6 +19,7 @@ import { expectLevel8DataToContinue, writeLevel8Data } from "./level-8-data.ts";
 import { writeLevel9Data } from "./level-9-data.ts";
 import { writeLevel10Limiters } from "./level-10-limiters.ts";
 import { expectLevel10QueuesToContinue, writeLevel10Queues } from "./level-10-queues.ts";
+import { expectLevel11DataToContinue, writeLevel11Data } from "./level-11-data.ts";
 import { eventually } from "./real-cluster.ts";
 import { recordedError } from "./recorded-error.ts";
 import { fixturesFolder } from "./released-data.ts";
@@ -120,6 +121,7 @@ export async function writeApplicationData(
   if (level >= 9) await writeLevel9Data(boat, part);
   if (level >= 10) await writeLevel10Queues(boat, part);
   if (level >= 10) await writeLevel10Limiters(boat, part);
+  if (level >= 11) await writeLevel11Data(boat, part);
   // This key outlives the abandoned job's lease, so once the key has expired, that lease has too.
   await boat.put(`${part}/expired`, "1", { ttlMs: 1500 });
   await eventually("a key expires", async () =>
@@ -228,6 +230,7 @@ export async function expectApplicationToContinue(
   if (level >= 7) await expectLevel7DataToContinue(boat, part);
   if (level >= 8) await expectLevel8DataToContinue(boat, part);
   if (level >= 10) await expectLevel10QueuesToContinue(boat, part);
+  if (level >= 11) await expectLevel11DataToContinue(boat, part);
   const admission = await boat.rateLimit(`${part}-api`, { ...rateLimit, cost: 2 });
   expect(admission).toMatchObject({ allowed: true, remaining: 0 });
   expect((await boat.rateLimit(`${part}-api`, rateLimit)).allowed).toBe(false);
