@@ -14,12 +14,12 @@ export const accepted: readonly Accepted[] = [
   {
     pattern:
       /^removed variable rusty-boat (cluster (add|client-secret|key create|logs|partition|recover|restore|rotate-secret|show)|inspect) RUSTY_BOAT_(?!(NODES|CLUSTER_ID|SECRET_FILE|TIMEOUT|DATA|JSON|SEXPR|COLOR|BACKUP_KEY_FILE)$)\w+$/,
-    step: "the settings of services have [variables]",
+    step: "unless they still have [variables]",
   },
   {
     pattern:
       /^removed variable rusty-boat (cluster up|node) RUSTY_BOAT_(ACCEPT_COPIED_DATA|DETACH|FRESH|CHECK)$/,
-    step: "Pass other flags, such as `--prefix`",
+    step: "set flags such as `--prefix` or `--fresh`",
   },
 ];
 
