@@ -20,8 +20,7 @@ import {
   runtimePath,
   spawnApplication,
 } from "./application-process.ts";
-import type { Target } from "./bursts/plan.ts";
-import type { Load } from "./cache-messages/plan.ts";
+import { callersMax, type Load, type System } from "./cache-messages/plan.ts";
 import { median, summary } from "./statistics.ts";
 import { clientHostId, startBoat } from "./systems.ts";
 import { markdownTable, number } from "./table.ts";
@@ -29,9 +28,11 @@ import { prepareBullmq, valkeyWords } from "./valkey.ts";
 
 const { flags } = parseCommandLine({
   name: "measure cache-messages",
-  description: `Measures a full cache, and messages to one subscriber, on three nodes and on one Valkey server that stores nothing
-on disk. Each caller awaits its call, and a publisher also awaits the delivery. The runs are interleaved, in a network
-namespace with an MTU of ${ethernetMtu}. Exit code 1: a cache has lost many of its newest entries, or a message was missed.`,
+  description: `Measures a full cache, and messages to one subscriber, on three nodes and on two setups of Valkey. The durable one has
+two replicas, and a write waits until the primary and one replica have synced it. The volatile one is a single server
+that stores nothing on disk. Each caller awaits its call, and a publisher also awaits the delivery. The runs are
+interleaved, in a network namespace with an MTU of ${ethernetMtu}.
+Exit code 1: a cache has lost many of its newest entries, or a message was missed.`,
   flags: {
     runtime: choice(["node", "bun"], "the application's runtime", "node"),
     turns: integer("runs of each load, after one to warm up", { default: 5 }),
@@ -55,12 +56,12 @@ const messages = (valueBytes: number, callers: number): Load => ({
 
 const workloads: readonly (readonly [name: string, load: Load])[] = [
   ["cache, hits", cache(0, 1)],
-  ["cache, hits", cache(0, 64)],
-  ["cache, puts that evict", cache(100, 64)],
-  ["cache, nine hits for each put", cache(10, 64)],
+  ["cache, hits", cache(0, callersMax)],
+  ["cache, puts that evict", cache(100, callersMax)],
+  ["cache, nine hits for each put", cache(10, callersMax)],
   ["messages of 200 B", messages(200, 1)],
-  ["messages of 200 B", messages(200, 64)],
-  ["messages of 10 kB", messages(10_000, 64)],
+  ["messages of 200 B", messages(200, callersMax)],
+  ["messages of 10 kB", messages(10_000, callersMax)],
 ];
 
 /** Valkey's limit. The caches of a node with `nodeMemory` hold a similar amount. */
@@ -78,49 +79,73 @@ await buildExecutable();
 
 const network = await sharedNetwork(ethernetMtu);
 const host = network.host(clientHostId);
-const startApplication = (name: string, target: Target): Application<Load> =>
-  spawnApplication(name, [...host.enter, runtime, program, JSON.stringify(target)]);
+const startApplication = (name: string, system: System): Application<Load> =>
+  spawnApplication(name, [...host.enter, runtime, program, JSON.stringify(system)]);
 
 const { nodes, secretFile } = await startBoat(network, {
   program: executable,
   nodeFlags: ["--memory-max", nodeMemory],
 });
 const library = join(root, "dist", "library");
-const ours = startApplication("rusty-boat", { kind: "cluster", library, nodes, secretFile });
+const ours = startApplication("rusty-boat", {
+  target: { kind: "cluster", library, nodes, secretFile },
+  isDurable: true,
+});
 
-const port = usualBasePort + 50;
-host.start([
-  ...valkeyWords("127.0.0.1", port),
-  ...["--appendonly", "no", "--maxmemory", `${cacheBytes}`, "--maxmemory-policy", "allkeys-lru"],
-]);
-const peer = startApplication("Valkey", { kind: "valkey", module: bullmq.module, port });
+const startValkey = (port: number, ...settings: readonly string[]): unknown =>
+  host.start([
+    ...valkeyWords("127.0.0.1", port),
+    ...["--maxmemory", `${cacheBytes}`, "--maxmemory-policy", "allkeys-lru", ...settings],
+  ]);
+
+const [volatilePort, primaryPort] = [usualBasePort + 50, usualBasePort + 51];
+startValkey(volatilePort, "--appendonly", "no");
+// A higher `hz` shortens the time until the primary notices that a WAITAOF has timed out.
+startValkey(primaryPort, "--hz", "500", "--repl-diskless-sync-delay", "0");
+for (const port of [primaryPort + 1, primaryPort + 2])
+  startValkey(port, "--replicaof", "127.0.0.1", `${primaryPort}`);
+const peers = [
+  { name: "durable Valkey", port: primaryPort, isDurable: true },
+  { name: "volatile Valkey", port: volatilePort, isDurable: false },
+].map(({ name, port, isDurable }) => {
+  const target = { kind: "valkey", module: bullmq.module, port } as const;
+  return { name, run: startApplication(name, { target, isDurable }).run };
+});
 
 say("filling the caches");
-const filling = cache(100, 64);
-for (const { run } of [ours, peer])
+const filling = cache(100, callersMax);
+for (const { run } of [ours, ...peers])
   for (let bytes = 0; bytes < 2 * cacheBytes;)
     bytes += ((await run(filling)) * filling.valueBytes * durationMs) / 1000;
 
 const loadAverage = watchLoad();
 const rows: string[][] = [];
 for (const [name, load] of workloads) {
-  const turns: Record<"own" | "other", number>[] = [];
-  while (turns.length <= flags.turns)
-    turns.push({ own: await ours.run(load), other: await peer.run(load) });
+  /** Each turn has our rate, followed by the rates of the peers. */
+  const turns: number[][] = [];
+  while (turns.length <= flags.turns) {
+    const rates: number[] = [];
+    for (const { run } of [ours, ...peers]) rates.push(await run(load));
+    turns.push(rates);
+  }
   const warmTurns = turns.slice(1);
-  const ratio = summary(warmTurns.map(({ own, other }) => own / other));
+  const ratios = peers.map((_, at) =>
+    summary(warmTurns.map((rates) => rates[0]! / rates[at + 1]!)),
+  );
   const row = [
     name,
     `${load.callers}`,
-    number(median(warmTurns.map(({ own }) => own))),
-    number(median(warmTurns.map(({ other }) => other))),
-    `${ratio.median.toPrecision(2)} (${ratio.min.toPrecision(2)}–${ratio.max.toPrecision(2)})`,
+    number(median(warmTurns.map((rates) => rates[0]!))),
+    ...ratios.map(
+      ({ median, min, max }) =>
+        `${median.toPrecision(2)} (${min.toPrecision(2)}–${max.toPrecision(2)})`,
+    ),
   ];
   say(row.join(" | "));
   rows.push(row);
 }
 
-const header = ["workload:", "callers", "rusty-boat, calls/s", "Valkey, calls/s", "× Valkey:"];
+const header = ["workload:", "callers", "calls/s", ...peers.map(({ name }) => `× ${name}:`)];
 const version = (await output([runtime, "--version"])).trim();
 process.stdout.write(`${markdownTable(header, rows)}\n\n`);
 process.stdout.write(

@@ -1,55 +1,18 @@
 /** The application of `measure cache-messages`. Its subscriber uses a separate client. */
 import { createInterface } from "node:readline";
-import { connectBoat, connectRedis } from "../bursts/clients.ts";
-import type { Target } from "../bursts/plan.ts";
+import { openCalls } from "./calls.ts";
 import type { Load } from "./plan.ts";
 
-type Calls = {
-  readonly get: (key: string) => Promise<string | null | undefined>;
-  /** Resolves to true if the value was stored. */
-  readonly put: (key: string, value: string) => Promise<boolean>;
-  readonly publish: (text: string) => Promise<unknown>;
-};
-
-const ttlMs = 3_600_000;
 /** Reads go to this many of the newest entries. */
 const hotEntries = 100;
 /** Valkey's LRU is approximate, and evicts a few of them. More misses would distort the result. */
 const missShareMax = 0.05;
-const channel = "news";
 
 /** The publishers whose messages have not arrived yet, in the order in which they published. */
 const deliveries: ((text: string) => void)[] = [];
 const onMessage = (text: string): void => deliveries.shift()!(text);
 
-async function openCalls(target: Target): Promise<Calls> {
-  if (target.kind === "valkey") {
-    const redis = connectRedis(target);
-    const subscriber = connectRedis(target);
-    await subscriber.on("message", (_: string, text: string) => onMessage(text)).subscribe(channel);
-    return {
-      get: (key) => redis.get(key),
-      put: async (key, value) => (await redis.set(key, value, "PX", ttlMs)) === "OK",
-      publish: (text) => redis.publish(channel, text),
-    };
-  }
-  const boat = await connectBoat(target);
-  const subscriber = await connectBoat(target);
-  await subscriber.subscribe(channel, (message) => onMessage(message.text()), {
-    onMissed() {
-      process.stderr.write("the subscriber has missed messages\n");
-      process.exit(1);
-    },
-  });
-  const cache = boat.cache("pages");
-  return {
-    get: async (key) => (await cache.get(key))?.text(),
-    put: (key, value) => cache.put(key, value, { ttlMs }),
-    publish: (text) => boat.publish(channel, text),
-  };
-}
-
-const calls = await openCalls(JSON.parse(process.argv[2]!));
+const calls = await openCalls(JSON.parse(process.argv[2]!), onMessage);
 const newestKeys: string[] = [];
 let entryCount = 0;
 let missCount = 0;
