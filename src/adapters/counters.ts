@@ -14,6 +14,7 @@ import type { Boat } from "../library/boat.ts";
 import type { CallOptions } from "../library/calls.ts";
 import type { Entry } from "../library/entry.ts";
 import { BoatError } from "../library/errors.ts";
+import type { LongWrites } from "../library/host/long-writes.ts";
 import type {
   Transaction,
   TxnCondition,
@@ -53,6 +54,7 @@ export class Counters {
   readonly #prefix: string;
   readonly #options: CallOptions;
   readonly #time: StoreTime;
+  readonly #longWrites: LongWrites;
   #hasWarned = false;
 
   /** `adapter` is the class that error messages name. */
@@ -72,6 +74,7 @@ export class Counters {
     this.#prefix = scope.prefix + prefix;
     this.#options = timeoutMs === undefined ? {} : { timeoutMs };
     this.#time = new StoreTime(this.#root, this.#options);
+    this.#longWrites = boat.host().longWrites;
   }
 
   /**
@@ -113,7 +116,11 @@ export class Counters {
    * Like `hit`, but the first refused hit ends the window and starts the block, during which all
    * hits are refused. Also returns the block, if there is one.
    */
-  async hitOrBlock(window: Window, block: Block): Promise<[Hit, Count | null]> {
+  hitOrBlock(window: Window, block: Block): Promise<[Hit, Count | null]> {
+    return this.#longWrites.track(this.#adapter, this.#hitOrBlock(window, block));
+  }
+
+  async #hitOrBlock(window: Window, block: Block): Promise<[Hit, Count | null]> {
     const key = this.#keysOf(window.name).window;
     const keys = this.#keysOf(block.name);
     const isOpen = isBelow(key, window.limit);
@@ -159,8 +166,10 @@ export class Counters {
       do: [{ delete: keys.window }, { delete: keys.lasting }, step],
     });
     const key = ttlMs === Infinity ? keys.lasting : keys.window;
-    if (isBlock) await this.#storeBlock(keys, ttlMs, (start) => replace(start(value)));
-    else await this.#send(replace(increment(key, value, ttlMs)));
+    if (isBlock) {
+      const storing = this.#storeBlock(keys, ttlMs, (start) => replace(start(value)));
+      await this.#longWrites.track(this.#adapter, storing);
+    } else await this.#send(replace(increment(key, value, ttlMs)));
     return { value, resetMs: ttlMs };
   }
 

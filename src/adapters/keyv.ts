@@ -38,6 +38,7 @@ export class KeyvBoat {
    */
   readonly opts: Record<string, unknown> = { dialect: "etcd", url: "" };
   readonly #storage: KeyStorage;
+  readonly #boat: Boat;
   readonly #prefix: string;
   readonly #instances = new Instances();
   readonly #throwsOnErrors: boolean;
@@ -60,6 +61,7 @@ export class KeyvBoat {
     const { cache, prefix = cache === undefined ? "keyv/" : "" } = options;
     Boat.checkWidePrefix(prefix, options, "KeyvBoat");
     this.#storage = keyStorageOf(boat, cache);
+    this.#boat = boat;
     this.#prefix = prefix;
     this.#throwsOnErrors = ["throwOnErrors", "throwOnConnectError"].some((name) =>
       Reflect.get(options, name),
@@ -129,6 +131,10 @@ export class KeyvBoat {
     if (this.#instances.isNamespaceAmbiguous) throw this.#reportSharedStore();
     const { namespace } = this;
     if (namespace) return await this.#storage.clearPrefix(`${this.#prefix}${namespace}:`);
+    await this.#boat.host().longWrites.track("KeyvBoat.clear", this.#clearWithoutNamespace());
+  }
+
+  async #clearWithoutNamespace(): Promise<void> {
     for await (const page of pagesOf(this.#storage, this.#prefix)) {
       const own = page.filter(hasNoNamespace).map(({ key }) => this.#prefix + key);
       await deleteAll(this.#storage, own);
