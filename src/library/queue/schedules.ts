@@ -142,8 +142,9 @@ type Definition = Pick<ScheduleRecord, "timing" | "rules" | "checksPrevious" | "
  */
 const lossesBeforeReservation = 2;
 
-/** Returns the job ID for the run of a schedule at time `at`. */
-const jobIdOf = (name: string, at: number): string => `${name}@${new Date(at).toISOString()}`;
+/** @internal Returns the job ID for the run of a schedule at time `at`. */
+export const jobIdOf = (name: string, at: number): string =>
+  `${name}@${new Date(at).toISOString()}`;
 /**
  * Returns the prefix for a schedule's trigger key. Schedules with a group use a separate prefix
  * that workers from earlier releases do not read. If such a worker saw the trigger key, it would

@@ -8,10 +8,13 @@ import { encodeKey, entryOf } from "../../entry.ts";
 import { BoatError, quote } from "../../errors.ts";
 import type { Host } from "../../host/host.ts";
 import type { KeyCalls } from "../../key-calls.ts";
+import { findJob } from "../job-lookup.ts";
+import { dueOfQueued } from "../job-types.ts";
 import { parseJob, type QueueKeys } from "../jobs.ts";
 import { readPause } from "../pauses.ts";
+import { msUntil, readQueueTime } from "../queue-time.ts";
 import { nextRun } from "../schedule-times.ts";
-import type { SkippedRun } from "../schedules.ts";
+import { jobIdOf, type SkippedRun } from "../schedules.ts";
 
 /** @internal */
 export const stallLimits = {
@@ -79,7 +82,7 @@ function isStalled({ timing, lastAt, at, skipped }: SkippedRun): boolean {
 async function findUnfinishedJob(
   root: KeyCalls,
   keys: QueueKeys,
-  { job, at }: SkippedRun,
+  { name, job, at, lastAt }: SkippedRun,
 ): Promise<string | undefined> {
   const group = groupOf(job);
   const pauses = [undefined, ...(job.group === undefined ? [] : [job.group])].map((one) =>
@@ -91,6 +94,10 @@ async function findUnfinishedJob(
     const query = { topic: "delayed", prefix: encodeKey(keys.all), limit: 1 } as const;
     const [retried] = (await root.queryQueue({ ...query, group: encodeKey(group!) }, {})).items;
     if (retried !== undefined) return parseJob(entryOf({ ...retried, value: retried.value! }))?.id;
+  } else if (lastAt !== undefined) {
+    // Without a group of its own, the schedule waits only for its last job (`checksPrevious`).
+    const id = jobIdOf(name, lastAt);
+    if (await isDelayed(root, keys, id)) return id;
   }
   const listed = await root.list({ prefix: keys.anyRunning }, { keysOnly: true });
   const running = listed.map(({ key }) => {
@@ -107,4 +114,10 @@ async function findUnfinishedJob(
   const isStuck =
     isRetriedRun || candidates.every(({ startedAt }) => at - startedAt >= stallLimits.ms);
   return isStuck ? record.id : undefined;
+}
+
+async function isDelayed(root: KeyCalls, keys: QueueKeys, id: string): Promise<boolean> {
+  const { job } = await findJob(root, keys, id, {});
+  if (job?.place !== "queued") return false;
+  return msUntil(dueOfQueued(keys, job.entry.key), await readQueueTime(root, keys, {})) > 0;
 }

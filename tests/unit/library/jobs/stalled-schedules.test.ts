@@ -1,6 +1,6 @@
 /** Tests that a worker reports a schedule that skips its runs because a job does not finish. */
 import { afterAll, beforeAll, describe, expect, spyOn, test } from "bun:test";
-import { Boat } from "../../../../src/index.ts";
+import { Boat, SnoozeError } from "../../../../src/index.ts";
 import { stallLimits } from "../../../../src/library/queue/worker/stalled-schedules.ts";
 import { gate, useBench } from "../recipe-support.ts";
 import { useWarnings } from "./support.ts";
@@ -81,6 +81,18 @@ test.each([
   await queue.repeat("s", null, { everyMs });
   await advance(16);
   expect(stalls.map(idInRemedy)).toEqual([ids[0]]);
+});
+
+test.each([
+  ["is in a long backoff", () => Promise.reject(new Error("no"))],
+  ["snoozes forever", () => Promise.reject(new SnoozeError({ delayMs: 4.5 * minute }))],
+])("a run that %s is reported whether or not the schedule has a group", async (_, handler) => {
+  const { queue, ids, stalls } = await start(handler, { backoffMs: () => 60 * minute });
+  await queue.repeat("plain", null, { everyMs });
+  await queue.repeat("grouped", null, { everyMs, group: "g" });
+  await queue.repeat("long".repeat(70), null, { everyMs });
+  await advance(18);
+  expect([stalls.length, new Set(stalls.map(idInRemedy))]).toEqual([3, new Set(ids)]);
 });
 
 test("the schedule's own run is reported while other jobs come and go, or hang as well", async () => {
