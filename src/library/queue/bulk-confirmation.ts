@@ -12,6 +12,7 @@
  *   time if the selector has an age.
  */
 
+import { pluralize } from "../../base/plural.ts";
 import { formatGroup } from "../../operations/queues/names-in-keys.ts";
 import {
   parseRunning,
@@ -77,7 +78,8 @@ export async function removeConfirmedQueue(
   for (const change of allJobs.toReversed())
     parts.unshift(await CoveredJobs.read(root, keys, change));
   const asked = parts.reduce((sum, { count }) => sum + count, 0);
-  await ask(formatJobCount(asked));
+  const withSchedules = ` and ${pluralize(schedules.length, "schedule")}`;
+  await ask(formatJobCount(asked) + (schedules.length === 0 ? "" : withSchedules));
   await Promise.all(schedules.map((one) => removeUnchangedSchedule(root, keys, one)));
   let changed = 0;
   for (const part of parts) changed += await part.change((jobs) => onProgress(changed + jobs));

@@ -65,6 +65,7 @@ test.each([
   ["cluster restore backups", "abandon", "--abandon"],
   ["cluster restore backups", "at", "--at=5"],
   ["cluster restore backups", "store", "--store=unnamed"],
+  ["cluster add", "learner", "--learner"],
   ["cluster recover", "dry-run", "--dry-run"],
   ["cluster key create app", "ttl", "--ttl=1h"],
   ["cluster key create app", "quota", "--quota=10MiB"],

@@ -258,7 +258,7 @@ async function fillQueue() {
 test("`remove` deletes all keys of a queue that has not changed", async () => {
   await fillQueue();
   expect(await confirm("queue remove q")).toMatchObject({
-    shown: ['Delete queue "q" with 3 jobs?'],
+    shown: ['Delete queue "q" with 3 jobs and 1 schedule?'],
     stdout: "ok  queue removed with 3 jobs\n",
   });
   expect(await t.boat.count({ prefix: "queue/" })).toBe(0);

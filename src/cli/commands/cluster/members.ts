@@ -73,6 +73,7 @@ export const addCommand = command({
     learner: flag("Keep the node as a learner until `cluster promote`"),
     ...startArgs,
   },
+  refusedVariables: ["learner"],
   examples: {
     "rusty-boat cluster add": "add a voter",
     "rusty-boat cluster add --learner": "add a non-voting replica",
