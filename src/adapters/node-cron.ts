@@ -4,7 +4,7 @@
  */
 import type { Boat } from "../library/boat.ts";
 import { BoatError, ConditionFailedError } from "../library/errors.ts";
-import { checkRedisOptions, prefixRefusal } from "./options.ts";
+import { checkRedisOptions, invalidArgument, prefixRefusal } from "./options.ts";
 
 /** The interface that node-cron expects a run coordinator to implement. */
 export type RunCoordinator = {
@@ -28,6 +28,8 @@ export function runCoordinator(
 ): RunCoordinator {
   checkRedisOptions("runCoordinator", options, { keyPrefix: prefixRefusal });
   const { prefix = "node-cron/" } = options;
+  if (typeof prefix !== "string")
+    throw invalidArgument("runCoordinator: `prefix` must be a string");
   const shouldRun = async (key: string, ttlMs: number): Promise<boolean> => {
     try {
       await boat.put(prefix + key, "", { ifAbsent: true, ttlMs: Math.max(ttlMs, rememberMsMin) });

@@ -244,3 +244,16 @@ describe.each(Object.entries(stores))("in place of %s", (_, { create, ...options
     create({ ...options.accepted, fieldOfTheApplication: 1 });
   });
 });
+
+test.each([
+  ["BoatStore", (options) => new BoatStore(t.boat, options)],
+  ["KeyvBoat", (options) => new KeyvBoat(t.boat, options)],
+  ["boatDriver", (options) => boatDriver({ boat: t.boat, ...options })],
+  ["RateLimitStore", (options) => new RateLimitStore(t.boat, options)],
+  ["BoatThrottlerStorage", (options) => new BoatThrottlerStorage(t.boat, options)],
+  ["runCoordinator", (options) => runCoordinator(t.boat, options)],
+])("%s does not turn a `prefix` of null into text", (_, create) => {
+  expect(() => create({ prefix: null })).toThrow(
+    expect.objectContaining({ code: "invalid-argument" }),
+  );
+});
