@@ -137,11 +137,12 @@ export class Holdings {
     for (const lock of locks) lock.abort();
     // Wait for the aborted callbacks to return before releasing anything. A callback that is still
     // running may depend on the client's leases, or on other locks that the application acquired
-    // directly. A write that takes several requests still needs its reads, which fail below.
-    const running = [...this.#works.values(), ...this.#grants, ...longWrites.running];
-    if (running.length > 0)
+    // directly. A write that takes several requests still needs its reads, which fail below. The
+    // callbacks can start further writes of that kind.
+    const callbacks = [...this.#works.values(), ...this.#grants];
+    if (callbacks.length > 0 || !longWrites.isEmpty)
       await this.#waitFor(
-        Promise.allSettled(running),
+        Promise.allSettled(callbacks).then(() => longWrites.settled()),
         limits?.workMs ?? Math.max(windDownMs, timeoutMs),
       );
     const hasCalls = window.hasBacklog || window.hasWrites(null);

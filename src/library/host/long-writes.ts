@@ -10,8 +10,13 @@ export class LongWrites {
   /** The name of each call that has not settled. */
   readonly #running = new Map<Promise<unknown>, string>();
 
-  get running(): Iterable<Promise<unknown>> {
-    return this.#running.keys();
+  get isEmpty(): boolean {
+    return this.#running.size === 0;
+  }
+
+  /** Resolves when the calls that are running now have settled. */
+  settled(): Promise<unknown> {
+    return Promise.allSettled(this.#running.keys());
   }
 
   /** Makes `dispose` wait for a call. Return the result to the caller, who must handle its error. */

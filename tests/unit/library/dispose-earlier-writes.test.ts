@@ -117,6 +117,22 @@ for (const { type, writes, open, others } of kinds) {
       expect([outcome.text, warnings]).toEqual(["done", []]);
     });
 
+    test(`${type.name}: ${name} completes if a lock's callback starts it after the abort`, async () => {
+      await prepare(name);
+      const [isHeld, written] = [gate(), Promise.withResolvers()];
+      void t.boat
+        .lock("l", async ({ signal }) => {
+          isHeld.open();
+          await new Promise((resolve) => signal.addEventListener("abort", resolve));
+          written.resolve(write(open(t.boat)).then(() => "done", String));
+        })
+        .catch(() => {});
+      await t.cluster.advance(100);
+      await isHeld.opened;
+      await t.boat.dispose();
+      expect([await written.promise, warnings]).toEqual(["done", []]);
+    });
+
     test(`${type.name}: in an outage, ${name} has failed when \`dispose\` resolves`, async () => {
       const outcome = await startWrite();
       t.cluster.pause(1);
