@@ -41,6 +41,8 @@ export class Outbox {
   readonly #host: Host;
   readonly #settings: Settings;
   #messageCount = 0;
+  /** The namespace or the requester that got the last message. */
+  #lastName = "";
   /** The publications that wait for `holdUntil`, or null if they are sent at once. */
   #held: (() => void)[] | null = null;
   /** The namespaces whose servers have not been told about a loss yet. */
@@ -108,6 +110,10 @@ export class Outbox {
   }
 
   #publishPart(name: string, part: Uint8Array): Promise<void> {
+    // A message that joined an earlier one would overtake those of the other namespaces. They share
+    // a browser's connection, which `disconnectSockets` can close.
+    if (name !== this.#lastName) this.#host.window.flushHeldCalls();
+    this.#lastName = name;
     return this.#boat.publish(channelOf(this.#settings, name), part);
   }
 

@@ -166,6 +166,23 @@ test("closing a server ends its wait for the others to rejoin", async () => {
   expect((await errors).map(({ code }) => code)).toEqual(["closed", "replaced"]);
 });
 
+test.each([
+  ["an emitter", () => new Emitter(t.boat)],
+  ["a server", async () => (await start(t.boat, "a")).io],
+])("joining does not reorder the events that %s sends to several namespaces", async (_, create) => {
+  const [b, sender] = [await start(t.other, "b"), await create()];
+  const received = [];
+  for (const name of ["/", "/chat"]) b.io.of(name).on("say", (at) => received.push(at));
+  await t.boat.publish("learn the level", "");
+  const { revision } = await t.boat.list();
+  const names = ["/", "/", "/chat", "/", "/chat", "/chat", "/"];
+  for (const [at, name] of names.entries()) sender.of(name).serverSideEmit("say", at);
+  await t.cluster.advance("1s");
+  expect(received).toEqual([...names.keys()]);
+  // Consecutive events of one namespace are still one write.
+  expect((await t.boat.list()).revision - revision).toBe(5);
+});
+
 describe.each([
   ["an emitter", (onError) => new Emitter(t.boat, { onError })],
   ["a server", async (onError) => (await start(t.boat, "a", { onError })).io],
