@@ -41,7 +41,7 @@ export async function writeLevel11Data(boat: Boat, part: string): Promise<void> 
     { call: "cancel", selector: { state: "delayed" } },
   ] as const)
     expect(await admin.changeConfirmed(change, yes)).toMatchObject({ changed: 1 });
-  expect(await queue.discard("discarded")).toBe(true);
+  expect(await queue.discard("discarded")).toBe(1);
 }
 
 /** Revokes a lease and a named key as the web UI does. The library has no call for either. */
