@@ -61,7 +61,7 @@ import {
 import type { Host } from "./host/host.ts";
 import { Latches } from "./host/latches.ts";
 import { Reconnection } from "./host/reconnection.ts";
-import type { Lease } from "./lease.ts";
+import { type Lease, untilExpired } from "./lease.ts";
 import type { Held, Lock, LockOptions } from "./lock.ts";
 import { type Health, type HealthOptions, Monitor } from "./monitoring/monitor.ts";
 import type { Identity, KeyOptions, NamedKey, NewKeyOptions } from "./named-keys.ts";
@@ -211,6 +211,8 @@ export class Boat {
   static readonly atOnce = atOnce;
   /** @internal */
   static readonly afterWrites = afterWrites;
+  /** @internal */
+  static readonly untilExpired = untilExpired;
 
   /** @internal */
   static async open(

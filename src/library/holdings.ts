@@ -27,7 +27,7 @@ import { encodeValue, isLongerThan } from "./entry.ts";
 import { BoatError, closedError, replyError } from "./errors.ts";
 import { lastStepDelayMsMax, lastStepMs, type ReleaseLimits } from "./host/disposal.ts";
 import { sleep } from "./host/host.ts";
-import { Lease } from "./lease.ts";
+import { Lease, lastsUntilExpired } from "./lease.ts";
 import { type Held, Lock, type LockOptions, lockLostError } from "./lock.ts";
 import { NestedLocks } from "./nested-locks.ts";
 import { isTraced, traced } from "./tracing.ts";
@@ -333,7 +333,16 @@ export class Holdings {
         : withStack(this.#calls.send({ kind: "lease-revoke", lease: id }, {}, { onSend }));
     const onEnd = (ended: Lease): void => void this.#leases.delete(ended);
     const services = this.#services;
-    const lease = new Lease({ services, id, ttlMs, requestedAt, revoke, closed, onEnd });
+    const lease = new Lease({
+      services,
+      id,
+      ttlMs,
+      requestedAt,
+      lastsUntilExpired: lastsUntilExpired(options),
+      revoke,
+      closed,
+      onEnd,
+    });
     if (lease.signal.aborted) throw slowGrantError(ttlMs, client.now - requestedAt);
     this.#leases.add(lease);
     return lease;

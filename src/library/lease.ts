@@ -9,6 +9,17 @@ import { EventLoop } from "../platform/event-loop.ts";
 import { addAbortListener, removeAbortListener } from "./abort.ts";
 import { BoatError } from "./errors.ts";
 
+const patient = Symbol("patient");
+
+/**
+ * @internal Spread this object into the options of a lease that protects no work. It is then renewed
+ * until the store reports it as expired, even after renewals have failed for a whole TTL.
+ */
+export const untilExpired: object = { [patient]: true };
+
+/** @internal */
+export const lastsUntilExpired = (options: object): boolean => patient in options;
+
 /**
  * A lease ties keys to the lifetime of this process. The library renews the lease automatically.
  * When the lease is revoked or expires, its keys are deleted.
@@ -23,6 +34,7 @@ export class Lease {
   readonly #closed: AbortSignal;
   readonly #onEnd: (lease: Lease) => void;
   readonly #loop: EventLoop;
+  readonly #lastsUntilExpired: boolean;
   #isRevoking = false;
 
   /** @internal */
@@ -32,6 +44,8 @@ export class Lease {
     readonly ttlMs: number;
     /** When the lease was requested. */
     readonly requestedAt: Millis;
+    /** See `untilExpired`. */
+    readonly lastsUntilExpired: boolean;
     readonly revoke: (onSend: () => void) => Promise<unknown>;
     /** Aborted when the client is closed. */
     readonly closed: AbortSignal;
@@ -44,6 +58,7 @@ export class Lease {
     this.#revoke = options.revoke;
     this.#closed = options.closed;
     this.#onEnd = options.onEnd;
+    this.#lastsUntilExpired = options.lastsUntilExpired;
     addAbortListener(this.#closed, this.#onLost);
     this.#loop = new EventLoop(options.services.access.clock, (now) => this.#turn(now));
     options.services.leases.add(this.#renewer, () => this.#loop.run());
@@ -100,7 +115,8 @@ export class Lease {
 
   #turn(now: Millis): Millis {
     const renewer = this.#renewer;
-    if (!renewer.isLost && now < renewer.validUntil) return renewer.validUntil;
+    const validUntil = this.#lastsUntilExpired ? noDeadline : renewer.validUntil;
+    if (!renewer.isLost && now < validUntil) return validUntil;
     this.#onLost();
     return noDeadline;
   }

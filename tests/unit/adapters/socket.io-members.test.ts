@@ -286,6 +286,8 @@ test.each([1, 2, 3, 4])(
 
 test.each(["3s", "7s", "20s"])("no request omits a server after an outage of %s", async (ms) => {
   const [a] = await startTwo();
+  // Behind a backlog of events, a new lease would come too late.
+  t.other.lease = () => new Promise(() => undefined);
   t.cluster.kill(1);
   await t.cluster.advance(ms);
   t.cluster.restart(1);
