@@ -68,7 +68,7 @@ export async function awaitResult(
   try {
     const { job, revision } = await findJob(host.root, keys, id, options);
     if (job === null) {
-      const text = `${call}: there is no ${name}; it was never added, was cancelled, or has completed and is no longer retained (pass \`keepIdMs\` to \`add\` to retain it)`;
+      const text = `${call}: there is no ${name}; it was never added, was cancelled, or has completed and is no longer retained (to retain it, pass a longer \`keepIdMs\` to \`add\`, and no \`keepCompletedCount\` to \`work\`)`;
       throw new BoatError(text, { code: "job-unknown", applied: "no" });
     }
     if (!hasEnded(job))

@@ -158,3 +158,10 @@ test("a refused put says that the cache entry has lost its old value", async () 
   expect(await boat.cache("c").get("k")).toBeNull();
   expect(await put("k")).toContain("nothing was written");
 });
+
+test("`du --json` says whether its limit has left prefixes out", async () => {
+  const { boat, run } = await start(11);
+  for (const key of ["a/1", "b/1"]) await boat.put(key, "");
+  const moreAt = async (limit) => JSON.parse((await run(["du", "--json", limit])).stdout).more;
+  expect([await moreAt("--limit=1"), await moreAt("--limit=2")]).toEqual([true, false]);
+});

@@ -50,6 +50,7 @@ export const duCommand = command({
           prefix: keyJson(prefix),
           partial: isPartial,
           prefixes: items.map((item) => ({ ...item, prefix: keyJson(item.prefix) })),
+          more: remainderOf(total, items).keys > 0,
         }),
       });
     }),

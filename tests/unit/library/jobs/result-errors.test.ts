@@ -12,7 +12,7 @@ const record = { id: "a", failures: 1, expiries: 0, data: 1 };
 test("`result` rejects on an unknown job, a timeout, an abort, a closed client or a cancelled job", async () => {
   const q = t.boat.queue("q");
   expect(whole(await errorOf(q.result("a")))).toEqual([
-    `result: there is no ${name}; it was never added, was cancelled, or has completed and is no longer retained (pass \`keepIdMs\` to \`add\` to retain it)`,
+    `result: there is no ${name}; it was never added, was cancelled, or has completed and is no longer retained (to retain it, pass a longer \`keepIdMs\` to \`add\`, and no \`keepCompletedCount\` to \`work\`)`,
     "job-unknown",
     "no",
   ]);
