@@ -150,7 +150,7 @@ export class BucketStorage implements Storage {
     const { partBytes } = this.#limits;
     const first = (await parts.next()).value ?? emptyBytes;
     if (first.length < partBytes)
-      return this.#requests.send({ method: "PUT", name, body: first }, attempts, ignore);
+      return this.#requests.send({ method: "PUT", name, body: first }, attempts, checkStored);
     const start = { method: "POST", name, query: { uploads: "" } } as const;
     const uploadId = await this.#requests.send(start, attempts, parseUploadId);
     try {
@@ -262,6 +262,11 @@ function parseUploadId({ body }: S3Response): string {
   const id = elementIn(body.toString(), "UploadId");
   if (id === null) throw new Error("the response has no UploadId");
   return id;
+}
+
+/** S3 confirms a file with an empty body. A page without an ETag comes from something else. */
+function checkStored(response: S3Response): void {
+  if (response.body.length > 0) etagOf(response);
 }
 
 function etagOf({ headers }: S3Response): string {

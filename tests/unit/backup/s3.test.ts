@@ -178,6 +178,7 @@ test("a request is retried if the response has status 200 but is not a valid res
   s3.faults.list = [page, () => new Response(truncated)];
   s3.faults.complete = [() => s3Error(200, "Other"), page];
   for (const kind of ["put", "delete"] as const) s3.faults[kind] = [() => s3Error(200, "Other")];
+  s3.faults.put.push(page);
   for (const kind of ["start", "part", "get"] as const) s3.faults[kind] = [page];
   await useAll(storageOf(s3.variables));
 });
@@ -268,7 +269,8 @@ function hostedProvider(refusal: () => Response) {
     const { host, pathname } = new URL(url);
     urls.push(`${host}${pathname}`);
     const isHosted = host === "bucket.s3.test" && !pathname.startsWith("/bucket/");
-    return isHosted ? new Response("<ListBucketResult></ListBucketResult>") : refusal();
+    if (!isHosted) return refusal();
+    return new Response(pathname === "/" ? "<ListBucketResult></ListBucketResult>" : null);
   }) as typeof fetch);
   return { urls, [Symbol.dispose]: () => mock.mockRestore() };
 }
