@@ -27,7 +27,12 @@ import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
 import { type BulkChange, changeJobs, countSelected, sumSteps } from "./bulk-changes.ts";
 import { transactOnJobs } from "./exact-times.ts";
 import { signalStep } from "./job-changes.ts";
-import { type ConfirmedChange, checkSelector, type Selection } from "./job-selector.ts";
+import {
+  type ConfirmedChange,
+  type ConfirmedRemoval,
+  checkSelector,
+  type Selection,
+} from "./job-selector.ts";
 import { dueOfQueued, type JobState } from "./job-types.ts";
 import { deleteId, parseJob, presentRevision, type QueueKeys } from "./jobs.ts";
 import { describeSelection, formatJobCount } from "./queue-texts.ts";
@@ -70,7 +75,7 @@ export async function removeConfirmedQueue(
   root: KeyCalls,
   keys: QueueKeys,
   { ask, onProgress }: Confirmation,
-): Promise<ConfirmedChange & { readonly isRemoved: boolean }> {
+): Promise<ConfirmedRemoval> {
   const revision = await presentRevision(root, keys.limits, {});
   const schedules = await listSchedules({ root }, keys, {});
   // The finished jobs are read first, so that a job that finishes meanwhile is not counted twice.
@@ -80,13 +85,16 @@ export async function removeConfirmedQueue(
   const asked = parts.reduce((sum, { count }) => sum + count, 0);
   const withSchedules = ` and ${pluralize(schedules.length, "schedule")}`;
   await ask(formatJobCount(asked) + (schedules.length === 0 ? "" : withSchedules));
-  await Promise.all(schedules.map((one) => removeUnchangedSchedule(root, keys, one)));
+  const outcomes = await Promise.all(
+    schedules.map((one) => removeUnchangedSchedule(root, keys, one)),
+  );
+  const removedSchedules = outcomes.filter((outcome) => outcome === "removed").length;
   let changed = 0;
   for (const part of parts) changed += await part.change((jobs) => onProgress(changed + jobs));
   const isRemoved = await removeEmptyQueue(root, keys, revision);
   let spared = 0;
   if (!isRemoved) for (const change of allJobs) spared += await countSelected(root, keys, change);
-  return { asked, changed, spared, isRemoved };
+  return { asked, changed, spared, removedSchedules, isRemoved };
 }
 
 /** Removes a queue, unless it has a job, a schedule, or a setting that is newer than `revision`. */

@@ -44,6 +44,12 @@ export type Selection = {
 /** @internal The numbers of jobs that the question named, that were changed, and that still match. */
 export type ConfirmedChange = Readonly<Record<"asked" | "changed" | "spared", number>>;
 
+/** @internal The queue is removed only if nothing is left in it. */
+export type ConfirmedRemoval = ConfirmedChange & {
+  readonly removedSchedules: number;
+  readonly isRemoved: boolean;
+};
+
 /** @internal What a bulk call does, and to which jobs. */
 export type Sweep = {
   readonly action: "count" | "delete" | "retry";

@@ -8,7 +8,7 @@ import { formatDuration } from "../../base/duration.ts";
 import { pluralize } from "../../base/plural.ts";
 import { quotaWarningShare } from "../../machine/quota.ts";
 import type { JobError } from "./job-errors.ts";
-import type { ConfirmedChange, Selection } from "./job-selector.ts";
+import type { ConfirmedChange, ConfirmedRemoval, Selection } from "./job-selector.ts";
 import { coalesceKeyOf, type JobRecord } from "./jobs.ts";
 import type { GroupInfo } from "./queue-groups.ts";
 import type { BlockCause, QueueLimits } from "./queue-limits.ts";
@@ -176,6 +176,13 @@ export function describeConfirmed(
       : `${changed.toLocaleString("en")} of ${formatJobCount(asked)}`;
   if (spared === 0) return `${jobs} ${done}`;
   return `${jobs} ${done}; left alone ${formatJobCount(spared)} that may have arrived or changed after the question`;
+}
+
+/** @internal Says what was deleted from a queue that has not been removed. */
+export function describePartialRemoval(removal: ConfirmedRemoval): string {
+  const jobs = describeConfirmed(removal, "deleted");
+  if (removal.removedSchedules === 0) return jobs;
+  return `${pluralize(removal.removedSchedules, "schedule")} deleted; ${jobs}`;
 }
 
 /** @internal */

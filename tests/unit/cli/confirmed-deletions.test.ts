@@ -288,6 +288,7 @@ test.each([
   const queue = await fillQueue();
   const { exit, stderr } = await confirm("queue remove q", { asked: () => change(queue) });
   expect([exit, stderr]).toEqual([1, expect.stringMatching(/was not removed.*3 jobs deleted/s)]);
+  expect(stderr.includes("1 schedule deleted")).toBe((await queue.schedules()).length === 0);
   expect(await queue.summary()).toMatchObject({
     waiting: 0,
     failed: 0,

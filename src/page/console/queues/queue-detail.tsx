@@ -8,8 +8,8 @@ import { formatDuration } from "../../../base/duration.ts";
 import type { PauseState } from "../../../library/queue/queue-admin.ts";
 import { jobStates, type Schedule } from "../../../library/queue/queue-admin.ts";
 import {
-  describeConfirmed,
   describeOverlap,
+  describePartialRemoval,
   describeStalls,
 } from "../../../library/queue/queue-texts.ts";
 import { Chart } from "../../components/charts.tsx";
@@ -90,7 +90,7 @@ export function QueueDetail({ name }: { readonly name: string }) {
       });
       if (result.isRemoved) return `Removed the queue and ${formatCount(result.changed, "job")}.`;
       const kept = "The queue was not removed, because it may have changed after the question.";
-      report(`${kept} ${describeConfirmed(result, "deleted")}.`, { isError: true });
+      report(`${kept} ${describePartialRemoval(result)}.`, { isError: true });
       return null;
     });
   const { find, from, earlier } = route.value;
