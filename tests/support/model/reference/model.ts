@@ -300,8 +300,11 @@ export function dutiesOf(state: State, leaseMs: number): Duty[] {
   for (const { id } of jobsIn(queue, "abandoned")) owe(`job ${id} does not return`, 2 * leaseMs);
   for (const { id, keptUntil } of jobsIn(queue, "completed"))
     if (mayHavePassed(clock, keptUntil!)) owe(`job ${id} is kept too long`, 2 * leaseMs);
-  if (jobsIn(queue, "completed").length > lowestCountOf(awake.map(([, worker]) => worker)))
-    owe("too many completed jobs are kept", 2000 + 2 * reactionMs);
+  // Each job starts a deadline of its own, because the next jobs can complete right after a round.
+  const completedAt = jobsIn(queue, "completed").map(({ completion }) => completion!.to);
+  const jobsMax = lowestCountOf(awake.map(([, worker]) => worker));
+  for (const at of completedAt.sort((a, b) => a - b).slice(jobsMax))
+    owe(`too many of the jobs that completed until ${at} are kept`, 2000 + 2 * reactionMs);
   for (const [name, schedule] of store.schedules) {
     const needsTick = isDue(schedule, clock) || isAdrift(schedule, clock);
     if (needsTick)
