@@ -14,7 +14,7 @@ import type { Boat } from "../library/boat.ts";
 import type { CallOptions } from "../library/calls.ts";
 import type { Entry } from "../library/entry.ts";
 import { BoatError } from "../library/errors.ts";
-import type { LongWrites } from "../library/host/long-writes.ts";
+import type { Host } from "../library/host/host.ts";
 import type {
   Transaction,
   TxnCondition,
@@ -54,7 +54,7 @@ export class Counters {
   readonly #prefix: string;
   readonly #options: CallOptions;
   readonly #time: StoreTime;
-  readonly #longWrites: LongWrites;
+  readonly #host: Host;
   #hasWarned = false;
 
   /** `adapter` is the class that error messages name. */
@@ -74,7 +74,7 @@ export class Counters {
     this.#prefix = scope.prefix + prefix;
     this.#options = timeoutMs === undefined ? {} : { timeoutMs };
     this.#time = new StoreTime(this.#root, this.#options);
-    this.#longWrites = boat.host().longWrites;
+    this.#host = boat.host();
   }
 
   /**
@@ -117,7 +117,7 @@ export class Counters {
    * hits are refused. Also returns the block, if there is one.
    */
   hitOrBlock(window: Window, block: Block): Promise<[Hit, Count | null]> {
-    return this.#longWrites.track(this.#adapter, this.#hitOrBlock(window, block));
+    return this.#host.longWrites.track(this.#adapter, this.#hitOrBlock(window, block));
   }
 
   async #hitOrBlock(window: Window, block: Block): Promise<[Hit, Count | null]> {
@@ -168,7 +168,7 @@ export class Counters {
     const key = ttlMs === Infinity ? keys.lasting : keys.window;
     if (isBlock) {
       const storing = this.#storeBlock(keys, ttlMs, (start) => replace(start(value)));
-      await this.#longWrites.track(this.#adapter, storing);
+      await this.#host.longWrites.track(this.#adapter, storing);
     } else await this.#send(replace(increment(key, value, ttlMs)));
     return { value, resetMs: ttlMs };
   }
