@@ -110,8 +110,8 @@ export class Outbox {
   }
 
   #publishPart(name: string, part: Uint8Array): Promise<void> {
-    // A message that joined an earlier one would overtake those of the other namespaces. They share
-    // a browser's connection, which `disconnectSockets` can close.
+    // Flush when the namespace changes, so that batching does not reorder events across namespaces.
+    // Otherwise, `disconnectSockets` could close a shared connection before an earlier event arrives.
     if (name !== this.#lastName) this.#host.window.flushHeldCalls();
     this.#lastName = name;
     return this.#boat.publish(channelOf(this.#settings, name), part);

@@ -95,7 +95,7 @@ async function findUnfinishedJob(
     const [retried] = (await root.queryQueue({ ...query, group: encodeKey(group!) }, {})).items;
     if (retried !== undefined) return parseJob(entryOf({ ...retried, value: retried.value! }))?.id;
   } else if (lastAt !== undefined) {
-    // Without a group of its own, the schedule waits only for its last job (`checksPrevious`).
+    // A schedule with `checksPrevious` waits only for its last job.
     const id = jobIdOf(name, lastAt);
     if (await isDelayed(root, keys, id)) return id;
   }

@@ -300,7 +300,7 @@ export function dutiesOf(state: State, leaseMs: number): Duty[] {
   for (const { id } of jobsIn(queue, "abandoned")) owe(`job ${id} does not return`, 2 * leaseMs);
   for (const { id, keptUntil } of jobsIn(queue, "completed"))
     if (mayHavePassed(clock, keptUntil!)) owe(`job ${id} is kept too long`, 2 * leaseMs);
-  // Each job starts a deadline of its own, because the next jobs can complete right after a round.
+  // Track a separate deadline for each job, because more jobs can complete right after a round.
   const completedAt = jobsIn(queue, "completed").map(({ completion }) => completion!.to);
   const jobsMax = lowestCountOf(awake.map(([, worker]) => worker));
   for (const at of completedAt.sort((a, b) => a - b).slice(jobsMax))
