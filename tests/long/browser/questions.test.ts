@@ -155,7 +155,7 @@ describe.skipIf(lacksChromium())("a question in the web UI", () => {
     await sees("The schedule has just changed");
     expect(await queue.schedules()).toMatchObject([{ data: 2 }]);
     await confirm("Remove queue", "Remove the queue", () => queue.add(1, { id: "new" }));
-    await sees(/The queue was not removed.* 1 job deleted; left alone 1 job/);
+    await sees(/The queue was not removed.* 1 schedule deleted; 1 job deleted; left alone 1 job/);
     await button(page, "Close").click();
     expect([await queue.get("old"), (await queue.get("new"))?.state]).toEqual([null, "waiting"]);
   });

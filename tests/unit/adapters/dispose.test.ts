@@ -101,3 +101,14 @@ for (const [adapter, { create, prepare, writes }] of Object.entries(adapters))
       expect([await written, warnings]).toEqual(["done", []]);
       expect(await revision()).toBeGreaterThan(before);
     });
+
+test("RateLimiterBoat: a block that a full quota refuses at first completes before the client closes", async () => {
+  const secret = await t.boat.createKey("app", { write: "rlflx:", quotaBytes: 100_000 });
+  const limiterOf = (storeClient) => new RateLimiterBoat({ storeClient, points: 5, duration: 60 });
+  const boat = await t.cluster.connect({ secret });
+  await t.boat.put("rlflx:filler", "x".repeat(100_000));
+  const blocking = limiterOf(boat).block("a", 900);
+  await Promise.all([blocking, boat.dispose()]);
+  expect(warnings).toMatchObject([{ code: "store-full" }]);
+  expect(await limiterOf(t.other).get("a")).toMatchObject({ consumedPoints: 6 });
+});
