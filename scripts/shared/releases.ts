@@ -28,6 +28,7 @@ export const releaseNames = [
   "5338acee",
   "48e16b34",
   "fa4d823b",
+  "4064b0b8",
 ] as const;
 export type ReleaseName = (typeof releaseNames)[number];
 
@@ -49,6 +50,7 @@ const releasedCommits: Readonly<Record<ReleaseName, string>> = {
   "5338acee": "5338acee11c57ea3bffc95381b3b1947e5d2782f",
   "48e16b34": "48e16b341bf3d579bab93d608e6563052809c79c",
   fa4d823b: "fa4d823b22513f35bf87d2e33efa9097b6ed469f",
+  "4064b0b8": "4064b0b8a76a4cfa4e45763113ee8d8dd4853e0f",
 };
 
 export type Release = {

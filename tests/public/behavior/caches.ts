@@ -94,7 +94,6 @@ test.withKeys(
 );
 
 test.withKeys("completed jobs leave a cache its share of a full quota", async (t) => {
-  t.wrongResult("the data of completed jobs took all of a cache's space");
   const secret = await t.boat.createKey(t.unique("shop"), { write: "shop/", quotaBytes: 200_000 });
   const boat = (await t.connect({ secret })).namespace("shop/");
   const [cache, queue] = [boat.cache("pages"), boat.queue("mails")];

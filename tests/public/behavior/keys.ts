@@ -55,7 +55,6 @@ test("a failed condition throws an error that contains the current revision", as
 });
 
 test("a range or a lease that is undefined is an error, but a cursor is not", async (t) => {
-  t.wrongResult("The calls read all keys, and wrote a key that never expired.");
   await t.boat.put("k", "kept");
   const missing = undefined as never;
   for (const call of [

@@ -28,7 +28,6 @@ test("subscribers get the new messages of their channel once, and in the same or
 });
 
 test.simulated("a burst shares a few revisions, and a watch still gets each message", async (t) => {
-  t.newFeature("messages are joined at feature level 11");
   const [seen, watch] = [
     await listen(t.other, "news"),
     t.other.watch({ prefix: "~boat-channel/" }),

@@ -133,7 +133,6 @@ test("selectors cancel, retry and discard the jobs of one group, and `remove` de
 });
 
 test("without a `limit`, `list` and `groups` return everything", async (t) => {
-  t.wrongResult("Both calls returned only the first 100 items.");
   const queue = t.boat.queue("q");
   await queue.addMany(times(1010, (at) => ({ data: at, group: `g${at}` })));
   expect(await queue.list({ state: "waiting" })).toHaveLength(1010);
@@ -143,7 +142,6 @@ test("without a `limit`, `list` and `groups` return everything", async (t) => {
 test.simulated.long(
   "a run that holds up its schedule for ten minutes is reported once",
   async (t) => {
-    t.wrongResult("The schedule stopped without a report.");
     const queue = t.boat.queue("q");
     const [ids, errors] = [[], []];
     const handler = ({ id }) => (ids.push(id) === 1 ? gate().opened : undefined);

@@ -6,12 +6,10 @@ import { findSharedBuffers } from "../../support/harness/result-buffers.ts";
 import { test } from "../suite.ts";
 
 test("the bytes of a result share their buffer with nothing else", async (t) => {
-  t.wrongResult("Cache hits shared a buffer, and so did a mirror and its listeners.");
   expect(await findSharedBuffers(t.boat, t.other)).toEqual([]);
 });
 
 test("the fields of a lock survive a spread, and a log shows its token", async (t) => {
-  t.wrongResult("The fields were getters, so a copy had no fencing token.");
   const boat = t.boat.namespace("app/");
   const checkCopy = async (held: Held) => {
     const { token, isHeld, signal } = { ...held };

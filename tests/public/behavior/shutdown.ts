@@ -97,7 +97,6 @@ for (const call of ["dispose", "stop"]) {
 }
 
 test("`dispose` completes the earlier calls that take several requests", async (t) => {
-  t.wrongResult("`dispose` closed the client between two requests of a call.");
   const boat = await t.connect();
   const jobs = [1, 2, 3].map(() => ({ data: "x".repeat(600_000) }));
   const calls = Promise.allSettled([

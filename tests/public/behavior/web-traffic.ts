@@ -67,7 +67,6 @@ test.alone("a compaction breaks a `pages` scan, unless the scan is `live`", asyn
 });
 
 test("`keepCompletedCount` and `discard` delete completed jobs, and free their IDs", async (t) => {
-  t.newFeature("`keepCompletedCount`, `discard` for a completed job, and `maxAttempts`");
   const queue = t.boat.queue("q");
   await using _first = await queue.work(() => 1, { keepCompletedCount: 2 });
   await using _second = await t.other.queue("q").work(() => 1, { keepCompletedCount: 2 });

@@ -10,18 +10,7 @@ export type Accepted = {
   readonly step: string;
 };
 
-export const accepted: readonly Accepted[] = [
-  {
-    pattern:
-      /^removed variable rusty-boat (cluster (add|client-secret|key create|logs|partition|recover|restore|rotate-secret|show)|inspect) RUSTY_BOAT_(?!(NODES|CLUSTER_ID|SECRET_FILE|TIMEOUT|DATA|JSON|SEXPR|COLOR|BACKUP_KEY_FILE)$)\w+$/,
-    step: "unless they still have [variables]",
-  },
-  {
-    pattern:
-      /^removed variable rusty-boat (cluster up|node) RUSTY_BOAT_(ACCEPT_COPIED_DATA|DETACH|FRESH|CHECK)$/,
-    step: "set flags such as `--prefix` or `--fresh`",
-  },
-];
+export const accepted: readonly Accepted[] = [];
 
 export const findAccepted = (difference: string): Accepted | undefined =>
   accepted.find(({ pattern }) => pattern.test(difference));

@@ -40,6 +40,7 @@ export const recordings: readonly Recording[] = [
   { level: 8, release: "af227e35", folder: join(fixturesFolder, "level-8") },
   { level: 9, release: "48e16b34", folder: join(fixturesFolder, "level-9") },
   { level: 10, release: "fa4d823b", folder: join(fixturesFolder, "level-10") },
+  { level: 11, release: "4064b0b8", folder: join(fixturesFolder, "level-11") },
 ];
 
 /** The secret of the cluster in the fixtures. The cluster's named keys are derived from it. */

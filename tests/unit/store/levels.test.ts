@@ -66,6 +66,7 @@ const releasedKinds = [
   "",
   "",
   "cache-check",
+  "publish",
 ];
 const declaredLevels = [levelTable.operations, levelTable.commands].flatMap(Object.entries);
 
