@@ -55,7 +55,7 @@ export const floorLevel: FeatureLevel = featureLevel(8);
  * The highest level that the releases before `latestLevel` support. A cluster raises itself no
  * further, so that a rollback stays possible until the operator runs `cluster upgrade`.
  */
-export const previousReleaseLevel: FeatureLevel = featureLevel(10);
+export const previousReleaseLevel: FeatureLevel = featureLevel(11);
 
 /** The highest level that this release supports. */
-export const latestLevel: FeatureLevel = featureLevel(11);
+export const latestLevel: FeatureLevel = featureLevel(12);

@@ -90,6 +90,7 @@ export const levelTable: LevelTable = {
     secondLevelLimits,
     secondLevelLimits,
     secondLevelLimits,
+    secondLevelLimits,
   ],
   operations: operationLevels,
   commands: {

@@ -60,7 +60,7 @@ export class OldReleases {
   }
 }
 
-const previousVersion = "0.12.0";
+const previousVersion = "0.13.0";
 const tooOld = `its release is older than ${previousVersion}`;
 const clusterAdvice = `Stop all nodes and upgrade them together, or first upgrade them to ${previousVersion}`;
 

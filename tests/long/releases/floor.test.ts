@@ -28,7 +28,7 @@ const basePort = await freePorts();
 /** A release that cannot talk to this one. It leaves its cluster at level 5. */
 const oldRelease = "ea85b51c";
 /** The release of `previousReleaseLevel`. It has the same floor as this one. */
-const previousRelease = "fa4d823b";
+const previousRelease = "4064b0b8";
 
 beforeAll(buildExecutable);
 

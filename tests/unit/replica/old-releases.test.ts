@@ -28,7 +28,7 @@ test("a restarted node reports an older one, and still forms a majority with it"
   cluster.clock.advance(30_000);
   expect(put.result.kind).toBe("committed");
   expect(warningsOf(1)).toEqual([
-    expect.stringMatching(/^n1 .* n3: its release is older than 0.12.0/),
+    expect.stringMatching(/^n1 .* n3: its release is older than 0.13.0/),
   ]);
 });
 
