@@ -39,6 +39,8 @@
  * 11. `untilRevision` in "lease-revoke", "revoke-key-by-id", `untilMs` in "sweep", and comparing a
  *    job's delay. Caches and the data of jobs share the space (space/eviction-order.ts).
  *    "publish", which can carry several messages (joined-messages.ts).
+ * 12. No new operations. Window counters within their share give way only to ordinary data, after
+ *    caches and the data of jobs (space/eviction-order.ts).
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */

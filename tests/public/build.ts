@@ -1,5 +1,6 @@
 /** Loads the build that the suite tests. This is the only file of the suite that loads the product. */
 import { join } from "node:path";
+import type * as Limiter from "../../src/adapters/express-rate-limit.ts";
 import type * as Embedded from "../../src/embedded.ts";
 import type * as Library from "../../src/index.ts";
 import type * as Testing from "../../src/testing.ts";
@@ -23,6 +24,11 @@ export const pathOf = (entryPoint: "index" | "embedded" | "testing"): string =>
 export const library: typeof Library = await import(pathOf("index"));
 export const { open }: typeof Embedded = await import(pathOf("embedded"));
 export const { testCluster }: typeof Testing = await import(pathOf("testing"));
+export const { RateLimitStore }: typeof Limiter = await import(
+  tree === undefined
+    ? join(ownTree, "src", "adapters", "express-rate-limit.ts")
+    : join(tree, "dist", "library", "adapters", "express-rate-limit.js")
+);
 
 export type CommandResult = {
   readonly exit: number;

@@ -16,9 +16,15 @@ import type { OperatorError } from "../../src/base/error.ts";
 import { revision } from "../../src/base/ids.ts";
 import { parseNodeStatus } from "../../src/client/status/node-status.ts";
 import { listAllKeys, putOperation } from "../../src/operations/command.ts";
+import { windowKeyOf } from "../../src/operations/counter-keys.ts";
 import { noIdentity } from "../../src/operations/identity.ts";
 import { splitLeaseId } from "../../src/operations/lease-tags.ts";
-import { savedBytes, storedBytes, usedBytes } from "../../src/store/space/usage.ts";
+import {
+  savedBytes,
+  storedBytes,
+  usedBytes,
+  windowCounterBytes,
+} from "../../src/store/space/usage.ts";
 import { createSite as createRestoreSite, memoryTarget } from "../support/harness/restore-site.ts";
 import { sampled } from "../support/harness/sweep.ts";
 import { jobs, putOf } from "../unit/store/job-keys.ts";
@@ -463,6 +469,28 @@ test("a restore that only fits without some data of completed jobs succeeds, wit
   expect(site.content().map((line) => line.includes('"data"'))).toEqual(
     Array.from({ length: 20 }, (_, at) => at >= 3),
   );
+});
+
+test("a restore warns if the limiters' windows take the place of the data of completed jobs", async () => {
+  using _ = withStrictQuota();
+  const [old, site, { target }] = [await createSite(), await createSite(), memoryTarget()];
+  for (let at = 10; at < 30; at++) {
+    const job = { id: `${at}`, failures: 0, end: { finishedAt: at }, data: "d".repeat(11_000) };
+    await old.put(`queue/q/:id/${at}`, JSON.stringify(job));
+    await old.put(windowKeyOf(`${at}`.padEnd(900)), "1", { kind: "ttl", ttlMs: 1e7 });
+  }
+  await old.backUp(target);
+  const windowBytes = windowCounterBytes(old.store());
+  const memoryBytes = usedBytes(old.store()) + windowBytes - (32 << 10) - 2500;
+  site.server.capacity = { memoryBytes, diskBytes: 1 << 30, historyBytes: 1 << 20 };
+  await site.cluster.advance("3s");
+  const warnings: string[] = [];
+  await site.restore(target, { onWarning: (text) => void warnings.push(text) });
+  expect(warnings).toEqual([
+    expect.stringContaining("the oldest completed jobs lose about 2.4 KiB"),
+  ]);
+  expect(site.content().filter((line) => line.includes('"data"'))).toHaveLength(19);
+  expect(windowCounterBytes(site.store())).toBe(windowBytes);
 });
 
 /** Writes jobs with a long group name each, so that their index exceeds the part that is free. */

@@ -13,12 +13,14 @@ import {
   attachedKeyBytes,
   bytesOf,
   emptyTotals,
+  entryBytesBy,
   extraBytesOf,
   type SizeRules,
   savingsOf,
   sizeRulesAt,
 } from "../../operations/sizes/size-rules.ts";
 import type { SpaceBreakdown } from "../../protocol/status.ts";
+import { keptWindowBytes } from "../../store/space/window-share.ts";
 import { Batches, batchBytesMax } from "../batches.ts";
 
 export type SizeOptions = {
@@ -41,6 +43,8 @@ export class Size {
   indexBytes = 0;
   /** The part of `indexBytes` that is freed when all that data is dropped. */
   droppableIndexBytes = 0;
+  /** The size of the window counters, which is not part of `bytes`. */
+  windowBytes = 0;
   readonly rules: SizeRules;
   readonly leases = new Set<LeaseId>();
   readonly #totals = emptyTotals();
@@ -88,7 +92,11 @@ export class Size {
         this.#droppableBytesBeforeBatch = this.droppableBytes;
       const hasTtl = lease !== noLease && (expiresAt !== undefined || becomesTtl(lease));
       // The store evicts the window counters that do not fit.
-      if (hasTtl && this.rules.hasWindowCounters && isWindowKey(key)) continue;
+      if (hasTtl && this.rules.hasWindowCounters && isWindowKey(key)) {
+        const counter = { keyLength: key.length, valueLength: value.length, hasTtl };
+        this.windowBytes += entryBytesBy(this.rules, counter);
+        continue;
+      }
       totals.valueLengths += value.length;
       totals.keys += 1;
       totals.keyLengths += key.length;
@@ -125,6 +133,8 @@ export type Fit = {
   readonly neededBytes: number;
   /** The smallest quota that the restore needs if the store drops the data of completed jobs. */
   readonly neededBytesMin: number;
+  /** How much of their data the completed jobs lose, to other keys and to window counters. */
+  readonly droppedBytes: number;
 };
 
 /** Predicts the store's size after the keys of `saved` have taken the place of `replaced`. */
@@ -152,9 +162,19 @@ export function predictFit(
     0,
     kept("droppableIndexBytes") + saved.droppableIndexBytes - batchBytesMax,
   );
+  const neededBytes = keptBytes + saved.bytes + extra(indexBytes, savedBytes);
+  const { quotaBytes, quota, windowCounters } = space;
+  const windowBytes = keptWindowBytes(saved.rules, {
+    windowBytes:
+      Math.max(0, (windowCounters?.bytes ?? 0) - replaced.windowBytes) + saved.windowBytes,
+    quotaBytes,
+    reserveBytes: reserveBytesOf(quota.memoryBytes),
+  });
+  const excessBytes = Math.max(0, neededBytes + windowBytes - quotaBytes);
   return {
+    droppedBytes: Math.min(excessBytes, kept("droppableBytes") + saved.droppableBytes),
     currentBytes: current.storedBytes + extra(current.indexBytes, currentSavedBytes),
-    neededBytes: keptBytes + saved.bytes + extra(indexBytes, savedBytes),
+    neededBytes,
     neededBytesMin:
       keptBytes -
       kept("droppableBytes") +

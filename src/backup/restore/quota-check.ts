@@ -43,10 +43,18 @@ export async function checkQuota(
   if (space === null) return usualQuota;
   // Listing the store's keys is only necessary if the saved keys do not fit next to them.
   const replaced = new Size({ level, becomesTtl: () => false });
-  if (predictFit(space, { saved, replaced }).neededBytes <= space.quotaBytes) return usualQuota;
+  const beside = predictFit(space, { saved, replaced });
+  if (beside.neededBytes <= space.quotaBytes && beside.droppedBytes === 0) return usualQuota;
   const { fit, remaining } = await predict(comparison, space);
-  const { currentBytes, neededBytes, neededBytesMin } = fit;
-  if (neededBytes <= space.quotaBytes) return usualQuota;
+  const { currentBytes, neededBytes, neededBytesMin, droppedBytes } = fit;
+  const acceptDrops = async (): Promise<QuotaPlan> => {
+    if (droppedBytes > 0)
+      await warnings.add(
+        `to fit into the quota, the oldest completed jobs lose about ${formatBytes(droppedBytes)} of their data`,
+      );
+    return usualQuota;
+  };
+  if (neededBytes <= space.quotaBytes) return await acceptDrops();
   const maySuspend = isWhole(basis) && remaining.rules.restoresBeyondQuota;
   if (maySuspend && couldHaveHeld(space, remaining, fit)) {
     await warnings.add(
@@ -56,13 +64,7 @@ export async function checkQuota(
   }
   // A store that is over its quota still accepts writes that do not increase its size.
   if (neededBytes <= currentBytes) return usualQuota;
-  if (neededBytesMin <= space.quotaBytes) {
-    const size = formatBytes(neededBytes - space.quotaBytes);
-    await warnings.add(
-      `to fit into the quota, the oldest completed jobs lose about ${size} of their data`,
-    );
-    return usualQuota;
-  }
+  if (neededBytesMin <= space.quotaBytes) return await acceptDrops();
   const reason = `the store would take ${formatBytes(neededBytes)}, but the nodes' ${space.resource} allows only ${formatBytes(space.quotaBytes)}`;
   const fallback = isWhole(basis) ? fallbackSpace(statuses) : null;
   if (fallback !== null) {

@@ -31,7 +31,7 @@ export const jobsShare = 1 / 2;
 
 /**
  * The share of a reserve for routine writes. Window counters keep the same amount of space in
- * addition (eviction.ts).
+ * addition (window-share.ts).
  */
 export const routineShare = 1 / 8;
 

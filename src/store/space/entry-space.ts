@@ -1,15 +1,24 @@
 /**
  * Decides whether a cache entry can be stored. It can if it would fit after all other entries were
  * evicted and the data of jobs had given way (eviction-order.ts), which eviction.ts does as far as
- * necessary. Entries never use the reserve.
+ * necessary. Entries never use the reserve, or the space that window counters keep.
  */
 import type { Revision } from "../../base/ids.ts";
 import { quotaBytesOf } from "../../machine/quota.ts";
+import { reserveBytesOf } from "../../operations/limits.ts";
 import { entryBytesBy } from "../../operations/sizes/size-rules.ts";
 import { deleteKey, type Keyspace } from "../keys/keyspace.ts";
 import { spaceForEntries } from "./eviction-order.ts";
 import { refusalByKey, refusalByStore, type StoreFull } from "./quota.ts";
-import { bytesOfKey, cacheShareBytesOf, type Growth, type SizedKeys, usedBytes } from "./usage.ts";
+import {
+  bytesOfKey,
+  cacheShareBytesOf,
+  type Growth,
+  type SizedKeys,
+  usedBytes,
+  windowCounterBytes,
+} from "./usage.ts";
+import { keptWindowBytes } from "./window-share.ts";
 
 export type NewEntry = {
   readonly key: string;
@@ -32,14 +41,25 @@ export class EntrySpace {
     if (quota !== null) {
       const droppableBytes = queues.droppable.bytes;
       const keptBytes = usedBytes(store) + growth.ofStore - droppableBytes;
-      const sharedBytes = quotaBytesOf(quota) - keptBytes;
+      const quotaBytes = quotaBytesOf(quota);
+      const windowBytes = keptWindowBytes(keys.sizeRules, {
+        windowBytes: windowCounterBytes(store),
+        quotaBytes,
+        reserveBytes: reserveBytesOf(quota.memoryBytes),
+      });
+      const sharedBytes = quotaBytes - keptBytes - windowBytes;
       const bytes = spaceForEntries(keys.sizeRules, { sharedBytes, droppableBytes });
       this.#storeBytes = Math.min(cacheShareBytesOf(quota), bytes);
     }
     if (keyQuota !== null) {
       const droppableBytes = keys.sizes.droppableBytesIn(keyQuota.intervals);
       const keptBytes = bytesOfKey(store, keyQuota) + growth.ofKey - droppableBytes;
-      const sharedBytes = keyQuota.bytes - keptBytes;
+      const windowBytes = keptWindowBytes(keys.sizeRules, {
+        windowBytes: windowCounterBytes(store, keyQuota.intervals),
+        quotaBytes: keyQuota.bytes,
+        reserveBytes: reserveBytesOf(keyQuota.bytes),
+      });
+      const sharedBytes = keyQuota.bytes - keptBytes - windowBytes;
       this.#keyBytes = spaceForEntries(keys.sizeRules, { sharedBytes, droppableBytes });
     }
   }

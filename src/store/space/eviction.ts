@@ -9,11 +9,10 @@
 import { nextRevision, type Revision } from "../../base/ids.ts";
 import { quotaBytesOf } from "../../machine/quota.ts";
 import { noLease } from "../../operations/command.ts";
-import { reserveBytesOf, windowCounterShare } from "../../operations/limits.ts";
+import { reserveBytesOf } from "../../operations/limits.ts";
 import { entryBytesBy } from "../../operations/sizes/size-rules.ts";
 import type { CacheIndex } from "../caches/cache-index.ts";
 import { type DeletionBudget, deleteKey, type Keyspace } from "../keys/keyspace.ts";
-import { routineShare } from "./allowances.ts";
 import { dropData } from "./drop-data.ts";
 import { evictionOrder } from "./eviction-order.ts";
 import { chooseUntil, JobChoice, type Steps } from "./make-space.ts";
@@ -27,6 +26,7 @@ import {
   usedBytes,
   windowCounterBytes,
 } from "./usage.ts";
+import { reservedWindowBytes, windowShareBytesOf } from "./window-share.ts";
 
 /** The keys of one index that a command has chosen so far, and the space that they free. */
 class KeyChoice {
@@ -84,16 +84,13 @@ type QuotaUsage = {
   readonly totalBytes: number;
 };
 
-const windowShareBytesOf = (quotaBytes: number): number =>
-  Math.floor(windowCounterShare * quotaBytes);
-
 function quotaUsageOf(
   sizes: Readonly<
     Record<"quotaBytes" | "reserveBytes" | "otherBytes" | "entryBytes" | "windowBytes", number>
   >,
 ): QuotaUsage {
-  const { quotaBytes, reserveBytes, otherBytes, entryBytes, windowBytes } = sizes;
-  const reservedBytes = Math.min(windowBytes, Math.floor(routineShare * reserveBytes));
+  const { quotaBytes, otherBytes, entryBytes, windowBytes } = sizes;
+  const reservedBytes = reservedWindowBytes(sizes);
   const totalBytes = otherBytes + entryBytes + windowBytes - reservedBytes;
   return { quotaBytes, entryBytes, windowBytes, reservedBytes, totalBytes };
 }
@@ -218,8 +215,11 @@ class Trim {
     const windowExcessBytes = Math.min(excessOfWindows(usage), this.#bytesMax);
     chooseUntil(windows.steps(owner), () => windows.bytes >= windowExcessBytes);
 
-    const wantedBytes = Math.min(usage.totalBytes - usage.quotaBytes, this.#bytesMax);
+    const excessBytes = usage.totalBytes - usage.quotaBytes;
+    const wantedBytes = Math.min(excessBytes, this.#bytesMax);
     if (wantedBytes <= 0) return;
+    // As in `planDrops`, postponed drops may let a quota be exceeded by at most its reserve.
+    const urgentBytes = Math.min(this.#growthBytes, excessBytes - reserveBytesOf(usage.quotaBytes));
     const { keys, queues } = this.#store;
     const yieldingBytes = usage.windowBytes - usage.reservedBytes;
     const droppableBytes =
@@ -241,10 +241,16 @@ class Trim {
         jobs: droppableBytes - jobs.dataBytes,
       };
       const canPostponeJobs = jobs.isAtLimit && freedBytes >= this.#growthBytes;
+      // The keys that this command has written count too, because the next command can choose them.
+      const withEntriesBytes = freedBytes + left.entries;
+      const canSpareWindows =
+        withEntriesBytes + left.jobs >= wantedBytes &&
+        (!jobs.isAtLimit || withEntriesBytes >= urgentBytes);
       // Skipping an empty part also saves a search through the keys of all other applications.
-      const hasChosen = evictionOrder(keys.sizeRules, left, { canPostponeJobs }).some(
-        (part) => left[part] > 0 && !steps[part].next().done,
-      );
+      const hasChosen = evictionOrder(keys.sizeRules, left, {
+        canPostponeJobs,
+        canSpareWindows,
+      }).some((part) => left[part] > 0 && !steps[part].next().done);
       if (!hasChosen) return;
     }
   }

@@ -1,5 +1,6 @@
 /** Caches, whose entries the store evicts. */
 import { expect } from "bun:test";
+import { RateLimitStore } from "../build.ts";
 import { errorOf, gate, test, times } from "../suite.ts";
 
 const minute = { ttlMs: 60_000 };
@@ -108,6 +109,36 @@ test.withKeys("completed jobs leave a cache its share of a full quota", async (t
   const entries = await Promise.all(keys.map((key) => cache.get(key)));
   expect(entries).not.toContain(null);
   expect((await queue.get("19"))?.data).toHaveLength(12_000);
+});
+
+test.withKeys("a cache does not make a limiter forget", async (t) => {
+  t.wrongResult("a cache beside completed jobs evicted the limiters' windows");
+  const secret = await t.boat.createKey(t.unique("site"), { write: "site/", quotaBytes: 400_000 });
+  const boat = (await t.connect({ secret })).namespace("site/");
+  const limiter = new RateLimitStore(boat, { prefix: "login:" });
+  limiter.init({ windowMs: 900_000 });
+  await limiter.increment("guesser");
+  await Promise.all(times(200, (at) => limiter.increment(`10.0.0.${at}`)));
+  await boat.put("upload", "x".repeat(200_000));
+  const [cache, queue] = [boat.cache("pages"), boat.queue("mails")];
+  const worker = await queue.work(() => true);
+  for (const id of "abcdefgh") {
+    await queue.add("x".repeat(15_000), { id });
+    await queue.result(id);
+  }
+  await worker.stop();
+  await Promise.all(times(20, (at) => cache.put(`${at}`, "x".repeat(10_000))));
+  expect((await limiter.increment("guesser")).totalHits).toBe(2);
+
+  // This value would fit if the windows gave way.
+  await boat.put("upload", "x".repeat(340_000));
+  const page = "x".repeat(32_000);
+  expect(await cache.put("page", "old")).toBe(true);
+  expect([await cache.put("page", page), await cache.get("page")]).toEqual([false, null]);
+  expect(await cache.getOrLoad("page", () => page, minute)).toBe(page);
+  expect(await cache.get("page")).toBeNull();
+  expect((await limiter.increment("guesser")).totalHits).toBe(3);
+  await boat.delete("upload");
 });
 
 test.simulated("`getOrLoad` warns and loads during an outage", async (t) => {

@@ -10,6 +10,7 @@ import {
   putOperation,
   type StoreCommand,
 } from "../../../src/operations/command.ts";
+import { windowKeyOf } from "../../../src/operations/counter-keys.ts";
 import { isReadOperation } from "../../../src/operations/declarations.ts";
 import { encodeCommand } from "../../../src/operations/encoding.ts";
 import { limitsAt } from "../../../src/operations/levels.ts";
@@ -128,9 +129,30 @@ class Run {
     this.#apply({ kind: "quota", quota: { memoryBytes, diskBytes: memoryBytes, historyBytes } });
   }
 
+  /**
+   * Gives the store or the named key a quota in which window counters outgrow their reserve of 32 KiB,
+   * and fills it with ordinary data until only a few entries fit.
+   */
+  #crowd(): void {
+    const random = this.#random;
+    const name = random.below(2) === 0 ? "tenant" : undefined;
+    const quotaBytes = 175_000 + random.below(20_000);
+    const memoryBytes = name === undefined ? quotaBytes : 1e6;
+    this.#apply({ kind: "quota", quota: { memoryBytes, diskBytes: 1e9, historyBytes: 4000 } });
+    const change = { kind: "set-key-quota", name: "tenant", quotaBytes } as const;
+    this.#send({ kind: "access", change });
+    for (let at = 0; at < 8; at++) {
+      const key = windowKeyOf(`tenant/crowd${at}`.padEnd(at < 4 ? 300 : 3900));
+      this.#send({ kind: "incr", key, by: 1, ttlMs: 1e6 }, name);
+    }
+    const fillerBytes = quotaBytes - 1000 - random.below(6000);
+    this.#send(putOperation("tenant/filler", new Uint8Array(fillerBytes)), name);
+  }
+
   step(): void {
     const drawn = this.#random.below(60);
     if (drawn === 0) this.#changeQuota();
+    else if ((drawn === 55 || drawn === 56) && this.model.level >= 12) this.#crowd();
     // A snapshot is never written across a change of level.
     else if (drawn > 56 && this.model.level < latestLevel && this.#snapshot === null)
       this.#raise(this.model.level + 1);

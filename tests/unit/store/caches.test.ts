@@ -13,6 +13,7 @@ import { cachePrefixOf } from "../../../src/operations/cache-keys.ts";
 import { getOperation, putOperation } from "../../../src/operations/command.ts";
 import { windowKeyOf } from "../../../src/operations/counter-keys.ts";
 import { encodeCommand } from "../../../src/operations/encoding.ts";
+import { reserveBytesOf } from "../../../src/operations/limits.ts";
 import { covers, keyInterval, prefixGrants } from "../../../src/operations/rights.ts";
 import { changePageSchema } from "../../../src/operations/watch-messages.ts";
 import { fullStatus } from "../../../src/protocol/status.ts";
@@ -22,6 +23,7 @@ import { StoreUses } from "../../../src/store/facts/limit-uses.ts";
 import { storeDefinition } from "../../../src/store/machine.ts";
 import { recoveryJumpEntries } from "../../../src/store/recovery-jump.ts";
 import {
+  bytesOfKey,
   cacheBytes,
   cacheBytesOfKey,
   usedBytes,
@@ -41,6 +43,7 @@ const txn = (success, options = {}) => ({
   failure: [],
   ...options,
 });
+const ttl = { kind: "ttl", ttlMs: 1e6 };
 const entry = (name, cache = "pages") => cachePrefixOf(cache) + name;
 const clear = (prefix) => ({ kind: "delete-range", prefix, from: "", to: "", isUnbounded: true });
 
@@ -241,8 +244,8 @@ describe("completed jobs", () => {
     expect([bench.jobsWithData.length, bench.entries("web/c").length]).toEqual([10, 3]);
   });
 
-  test("a flood of window counters takes no data of jobs", () => {
-    const bench = new Bench();
+  test("at level 11, a flood of window counters takes no data of jobs", () => {
+    const bench = new Bench(11);
     bench.apply({ kind: "time", unixMs: 2 ** 41, doubtMs: 0 });
     for (let at = 1; at <= 5; at++) bench.complete(at);
     bench.write(put("filler", 500_000));
@@ -299,8 +302,8 @@ describe.each(["the store's", "a named key's"])("sharing %s quota", (owner) => {
   const isNamed = owner !== "the store's";
 
   /** A store in which other data takes `otherShare` of the quota. */
-  function createShop(otherShare) {
-    const bench = new Bench().setQuota(isNamed ? 1e9 : quotaBytes);
+  function createShop(otherShare, level?: number) {
+    const bench = new Bench(level).setQuota(isNamed ? 1e9 : quotaBytes);
     bench.apply({ kind: "time", unixMs: 2 ** 41, doubtMs: 0 });
     const write = isNamed
       ? createKey(bench, "web", ["web/"], quotaBytes)
@@ -313,12 +316,14 @@ describe.each(["the store's", "a named key's"])("sharing %s quota", (owner) => {
     return {
       bench,
       write,
+      keyQuota,
       putEntry: (bytes = 1000) => write(put(entry(++count, "web/c"), bytes)),
       complete: () =>
         write(putOperation(`queue/web/q/:id/${++count}`, encodeUtf8(JSON.stringify(job())))),
       countVisit: () =>
         write({ kind: "incr", key: windowKeyOf(`web/${++count}`.padEnd(900)), by: 1, ttlMs: 1e6 }),
       entryBytes: () => (isNamed ? cacheBytesOfKey(store, keyQuota) : cacheBytes(store)),
+      windowBytes: () => windowCounterBytes(store),
       dataBytes: () => store.queues.droppable.bytes,
       isWarning: () =>
         new StoreUses()
@@ -379,9 +384,77 @@ describe.each(["the store's", "a named key's"])("sharing %s quota", (owner) => {
     expect(shop.putEntry(fitting).kind).toBe("written");
   });
 
-  test("windows beyond their reserve go before the data of jobs, but not before a larger cache", () => {
+  test.each([
+    ["putEntry", "complete"],
+    ["complete", "putEntry"],
+  ])("windows outlast %s and %s, which share the rest", (first, second) => {
     const shop = createShop(0.4);
-    const windowBytes = () => windowCounterBytes(shop.bench.store);
+    times(35, () => shop.countVisit());
+    for (const write of [first, second])
+      times(write === "complete" ? 60 : 250, () => shop[write]());
+    expect(shop.bench.store.keys.windowCounters.entries).toBe(35);
+    expect(shop.entryBytes() - shop.dataBytes()).toBeWithin(-5500, 5500);
+    expect(shop.entryBytes()).toBeGreaterThan(0.2 * quotaBytes);
+  });
+
+  test.each([["complete"], ["putEntry"], ["complete", "putEntry"]])(
+    "a flood of windows gets its share, and no more, after %s has filled it",
+    (...writes) => {
+      const shop = createShop(0.4);
+      for (const write of writes) times(write === "complete" ? 60 : 250, () => shop[write]());
+      times(100, () => shop.countVisit());
+      expect(0.2 * quotaBytes - shop.windowBytes()).toBeWithin(0, 2200);
+      expect(shop.entryBytes() + shop.dataBytes()).toBeWithin(0.44 * quotaBytes, 0.49 * quotaBytes);
+    },
+  );
+
+  test("windows give way to ordinary data, after all entries and all data of jobs", () => {
+    const shop = createShop(0.4);
+    times(35, () => shop.countVisit());
+    times(10, () => [shop.complete(), shop.putEntry()]);
+    const [windowBytes, reservedBytes] = [shop.windowBytes(), 32 << 10];
+    const { store } = shop.bench;
+    const otherBytes = isNamed ? bytesOfKey(store, shop.keyQuota) : usedBytes(store);
+    const freeBytes = quotaBytes - (otherBytes - shop.dataBytes()) - (72 + "web/a".length);
+    const grow = (bytes) => {
+      expect(shop.write(put("web/a", bytes)).kind).toBe("written");
+      return [shop.entryBytes(), shop.dataBytes(), store.keys.windowCounters.entries];
+    };
+    expect(grow(freeBytes - windowBytes + reservedBytes)).toEqual([0, 0, 35]);
+    expect(grow(freeBytes - windowBytes + reservedBytes + 1)).toEqual([0, 0, 34]);
+    expect(grow(freeBytes)).toEqual([0, 0, 15]);
+  });
+
+  test("the data of a new job evicts no window, and gives way in the next command", () => {
+    const shop = createShop(0.89);
+    times(35, () => shop.countVisit());
+    expect(shop.complete().kind).toBe("written");
+    expect(shop.bench.isTimerDue).toBe(!isNamed);
+    if (isNamed) shop.write(put("web/a", 1));
+    else shop.bench.apply({ kind: "expire", leases: [] });
+    expect([shop.dataBytes(), shop.bench.store.keys.windowCounters.entries]).toEqual([0, 35]);
+    expect(shop.bench.isTimerDue).toBe(false);
+  });
+
+  test.each([
+    ["a put", (key, bytes) => put(key, bytes), "store-full"],
+    ["a put with a TTL", (key, bytes) => put(key, bytes, { expiry: ttl }), "store-full"],
+    ["a transaction", (key, bytes) => txn([put(key, bytes), put("web/a", 1)]), "transacted"],
+  ])("%s does not store an entry that needs the windows' space", (_, write, kind) => {
+    const shop = createShop(0.8);
+    times(35, () => shop.countVisit());
+    const key = entry("page", "web/c");
+    // The windows take about 41,000 of the 80,000 free bytes, beyond their reserve.
+    shop.write(write(key, 38_000));
+    expect(shop.bench.entries("web/c")).toEqual(["page"]);
+    expect(shop.write(write(key, 40_000)).kind).toBe(kind);
+    expect(shop.bench.entries("web/c")).toEqual([]);
+    expect(shop.bench.store.keys.windowCounters.entries).toBe(35);
+  });
+
+  test("at level 11, windows beyond their reserve go before the data of jobs, but not before a larger cache", () => {
+    const shop = createShop(0.4, 11);
+    const { windowBytes } = shop;
     times(35, () => shop.countVisit());
     const before = windowBytes();
     times(250, () => shop.putEntry());
@@ -392,18 +465,24 @@ describe.each(["the store's", "a named key's"])("sharing %s quota", (owner) => {
     expect(windowBytes()).toBeWithin(30_000, 32 * 1024 + 1);
   });
 
-  test("unless the warning is on, a cache gets about a tenth of the quota", () => {
-    const outcomes = new Set();
-    for (const otherShare of [0.5, 0.77, 0.79, 0.81, 0.99])
-      for (const flood of ["complete", "countVisit"]) {
-        const shop = createShop(otherShare);
-        times(60, () => shop[flood]());
-        for (let at = 0; at < 100; at++) at % 4 === 3 ? shop[flood]() : shop.putEntry();
-        outcomes.add(shop.isWarning());
-        if (!shop.isWarning()) expect(shop.entryBytes()).toBeGreaterThan(0.09 * quotaBytes);
-      }
-    expect(outcomes.size).toBe(2);
-  });
+  test.each([
+    [11, ["complete", "countVisit"]],
+    [12, ["complete"]],
+  ])(
+    "at level %d, unless the warning is on, %p leave a cache about a tenth of the quota",
+    (level, floods) => {
+      const outcomes = new Set();
+      for (const otherShare of [0.5, 0.77, 0.79, 0.81, 0.99])
+        for (const flood of floods) {
+          const shop = createShop(otherShare, level);
+          times(60, () => shop[flood]());
+          for (let at = 0; at < 100; at++) at % 4 === 3 ? shop[flood]() : shop.putEntry();
+          outcomes.add(shop.isWarning());
+          if (!shop.isWarning()) expect(shop.entryBytes()).toBeGreaterThan(0.09 * quotaBytes);
+        }
+      expect(outcomes.size).toBe(2);
+    },
+  );
 });
 
 describe("jobs whose results are far larger than their data", () => {
@@ -424,6 +503,53 @@ describe("jobs whose results are far larger than their data", () => {
     expect(bench.isTimerDue).toBe(true);
     for (let page = 0; page < 5; page++) bench.apply({ kind: "expire", leases: [] });
     expect([bench.isTimerDue, bench.entries().length]).toEqual([false, 300]);
+  });
+
+  /** Adds 130 windows, which take about 1 MB. */
+  function addWindows(bench) {
+    bench.apply({ kind: "time", unixMs: 2 ** 41, doubtMs: 0 });
+    for (let at = 0; at < 130; at++)
+      bench.write({ kind: "incr", key: windowKeyOf(`${at}`.padEnd(4000)), by: 1, ttlMs: 1e6 });
+  }
+
+  /** Replaces the cache with windows, and lowers the quota to the store's size. */
+  function createHistoryWithWindows() {
+    const bench = createHistory();
+    bench.write(clear(entry("")));
+    addWindows(bench);
+    const { store } = bench;
+    const quotaBytes = usedBytes(store) + windowCounterBytes(store);
+    return { bench: bench.setQuota(quotaBytes), quotaBytes, windows: store.keys.windowCounters };
+  }
+
+  test.each([
+    ["a lower quota", (bench, quotaBytes) => bench.setQuota(quotaBytes - 1.5e6)],
+    ["an entry", (bench) => bench.write(put(entry("a"), 780_000))],
+    ["another key", (bench) => bench.write(put("other", 500_000))],
+  ])("give way to %s over several commands, and the windows stay", (_, change) => {
+    const { bench, quotaBytes, windows } = createHistoryWithWindows();
+    bench.store.keys.limits = { ...bench.store.keys.limits, listBytesMax: 100_000 };
+    change(bench, quotaBytes);
+    expect(bench.isTimerDue).toBe(true);
+    for (let page = 0; page < 100 && bench.isTimerDue; page++)
+      bench.apply({ kind: "expire", leases: [] });
+    expect([bench.isTimerDue, windows.entries]).toEqual([false, 130]);
+  });
+
+  test("do not let a write exceed the quota by more than the reserve while windows can give way", () => {
+    const bench = new Bench();
+    const { store } = bench;
+    for (let at = 1; at <= 30; at++) {
+      const [data, result] = at <= 20 ? [300, 200_000] : [100_000, 0];
+      const job = { end: { finishedAt: at }, data: "d".repeat(data), result: "r".repeat(result) };
+      bench.write(putOperation(`queue/q/:id/${at}`, encodeUtf8(JSON.stringify(job))));
+    }
+    addWindows(bench);
+    const totalBytes = () => usedBytes(store) + windowCounterBytes(store);
+    const quotaBytes = totalBytes();
+    expect(bench.setQuota(quotaBytes).write(put("other", 600_000)).kind).toBe("written");
+    // Windows of an eighth of the reserve do not count toward the quota.
+    expect(totalBytes() - quotaBytes - (9 / 8) * reserveBytesOf(quotaBytes)).toBeWithin(-9000, 1);
   });
 
   test("do not let a write exceed the quota while the cache can give way", () => {

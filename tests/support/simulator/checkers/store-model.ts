@@ -263,7 +263,7 @@ export class StoreModel {
   }
 
   get windowCountersSize(): number {
-    return sum(this.#windowCounters.map((counter) => entrySize(counter.key, counter)));
+    return this.#windowsSize(false);
   }
 
   get #quotaBytes(): number {
@@ -315,8 +315,26 @@ export class StoreModel {
     this.#change(this.lastIndex, key, { value: rest, lease: 0 }, { hasAuthor: false });
   }
 
-  /** Returns how much of a quota new entries may take, if the other keys have `size` bytes. */
-  #roomForEntries(quotaBytes: number, size: number, isOwn: boolean): number {
+  #windowCountersOf(isOwn: boolean): readonly (StoredValue & { readonly key: string })[] {
+    return this.#windowCounters.filter(({ key }) => !isOwn || this.#belongsToSender(key));
+  }
+
+  #windowsSize(isOwn: boolean): number {
+    return sum(this.#windowCountersOf(isOwn).map((counter) => entrySize(counter.key, counter)));
+  }
+
+  /**
+   * Returns what the window counters within their share count toward a quota, beyond their reserve of
+   * 32 KiB. Below level 12, the simulator's quotas are so small that the share fits in that reserve.
+   */
+  #keptWindowsSize(quotaBytes: number, isOwn: boolean): number {
+    if (this.level < 12) return 0;
+    return Math.max(0, Math.min(this.#windowsSize(isOwn), Math.floor(0.2 * quotaBytes)) - 32_768);
+  }
+
+  /** Returns how much of a quota new entries may take, if ordinary keys and jobs have `otherSize` bytes. */
+  #roomForEntries(quotaBytes: number, otherSize: number, isOwn: boolean): number {
+    const size = otherSize + this.#keptWindowsSize(quotaBytes, isOwn);
     const dataBytes = dataBytesOf(this.#jobsWithData(isOwn));
     const sharedBytes = quotaBytes - size + dataBytes;
     return this.level < 11 ? sharedBytes : Math.max(quotaBytes - size, Math.ceil(sharedBytes / 2));
@@ -356,7 +374,7 @@ export class StoreModel {
     return { kind: "store-full", resource, quotaBytes: this.#quotaBytes };
   }
 
-  /** Evicts entries and drops the data of jobs, one at a time, until the store is within its limits. */
+  /** Evicts keys and drops the data of jobs, one at a time, until the store is within its limits. */
   #evict(index: LogIndex, command: StoreCommand): void {
     const sender = this.#sender;
     const isOlder = ({ key }: { readonly key: string }): boolean =>
@@ -380,43 +398,44 @@ export class StoreModel {
       this.#coverage.add(isOwn ? "data-dropped-for-own-caches" : "data-dropped-for-caches");
       return true;
     };
+    const evictWindow = (isOwn: boolean): boolean => {
+      const oldest = this.#windowCountersOf(isOwn).find(isOlder);
+      if (oldest === undefined) return false;
+      this.#change(index, oldest.key, null, { hasAuthor: false });
+      this.#coverage.add(isOwn ? "windows-evicted-for-named-key" : "windows-evicted");
+      return true;
+    };
     const freeOne = (isOwn: boolean): boolean => {
       const cacheSize = cacheSizeOf(isOwn);
-      if (this.level >= 10 && cacheSize === 0) return false;
       const areJobsLarger = dataBytesOf(this.#jobsWithData(isOwn)) > cacheSize;
       return this.level === 9 || (this.level >= 11 && areJobsLarger)
         ? dropOldest(isOwn) || evictOldest(isOwn)
         : evictOldest(isOwn) || dropOldest(isOwn);
     };
     if (!this.hasCaches) return;
+    // A lease that ends with an evicted window counter still counts for this command.
+    const ordinarySizeOfStore = this.size - dataBytesOf(this.#jobsWithData(false));
+    const fit = (quotaBytes: number, isOwn: boolean, hadEntries: boolean): void => {
+      while (this.#windowsSize(isOwn) > Math.floor(0.2 * quotaBytes) && evictWindow(isOwn));
+      const ordinarySize = isOwn
+        ? this.#senderSizeWith(new Map()) - dataBytesOf(this.#jobsWithData(true))
+        : ordinarySizeOfStore;
+      for (;;) {
+        const size = ordinarySize + dataBytesOf(this.#jobsWithData(isOwn));
+        const windowsSize = this.#keptWindowsSize(quotaBytes, isOwn);
+        const evictableSize = cacheSizeOf(isOwn) + windowsSize;
+        if (size + evictableSize <= quotaBytes) return;
+        if (this.level >= 10 ? evictableSize === 0 : !hadEntries) return;
+        if (freeOne(isOwn)) continue;
+        // Window counters give way only if they do not fit beside the ordinary data.
+        if (windowsSize === 0 || ordinarySize + windowsSize <= quotaBytes) return;
+        if (!evictWindow(isOwn)) return;
+      }
+    };
     const hadEntries = this.cacheSize > 0;
-    if (sender !== undefined && cacheSizeOf(true) > 0) {
-      const size = (): number => this.#senderSizeWith(new Map()) + cacheSizeOf(true);
-      while (size() > sender.quotaBytes && freeOne(true));
-    }
+    if (sender !== undefined) fit(sender.quotaBytes, true, cacheSizeOf(true) > 0);
     while (this.cacheSize > this.#cacheShareBytes && evictOldest(false));
-    while (hadEntries && this.size + this.cacheSize > this.#quotaBytes && freeOne(false));
-    if (sender !== undefined) this.#evictWindowCounters(index, sender);
-    this.#evictWindowCounters(index, null);
-  }
-
-  /**
-   * Keeps the window counters within a fifth of a named key's quota, or of the store's. The
-   * simulator's quotas are so small that this share always fits in the counters' reserve, so they
-   * never give way to other data.
-   */
-  #evictWindowCounters(index: LogIndex, owner: NamedKey | null): void {
-    const counters = this.#windowCounters.filter(
-      ({ key }) => owner === null || this.#belongsToSender(key),
-    );
-    const shareBytes = Math.floor(0.2 * (owner?.quotaBytes ?? this.#quotaBytes));
-    let size = sum(counters.map((counter) => entrySize(counter.key, counter)));
-    for (const counter of counters) {
-      if (size <= shareBytes || this.versionAt(counter.key, index)!.index === index) continue;
-      size -= entrySize(counter.key, counter);
-      this.#change(index, counter.key, null, { hasAuthor: false });
-      this.#coverage.add(owner === null ? "windows-evicted" : "windows-evicted-for-named-key");
-    }
+    fit(this.#quotaBytes, false, hadEntries);
   }
 
   #changeAccess(change: Extract<Operation, { kind: "access" }>["change"]): Reply {
