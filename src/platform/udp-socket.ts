@@ -84,7 +84,7 @@ export async function openUdpSocket(listen: Address, events: SocketEvents): Prom
   let refused = 0;
   return {
     acceptsSegments: offload?.canSegment === true,
-    canForbidFragments: offload !== null,
+    canForbidFragments: offload?.canForbidFragments === true,
     address: { host: hostname, port: udp.port },
     receiveBuffer,
     refused: () => refused,

@@ -10,7 +10,7 @@ import { isIPv4 } from "node:net";
 import type { Address } from "../../base/address.ts";
 import { datagramBytesDefault, type OutgoingDatagram } from "../../base/network.ts";
 import { streamCodes } from "../../protocol/datagram.ts";
-import { isOffloadAllowed, type OptionSetter, UdpOffload } from "../sockets/udp-offload.ts";
+import { isOffloadAllowed, type OptionFunctions, UdpOffload } from "../sockets/udp-offload.ts";
 
 export type DgramOffload = {
   /** `sendAll` sends single datagrams through the socket, and counts their failures itself. */
@@ -32,12 +32,13 @@ export const isPartOfBurst = (bytes: Uint8Array): boolean =>
 
 const signatures = {
   setsockopt: { arguments: ["i32", "i32", "i32", "pointer", "u32"], return: "i32" },
+  getsockopt: { arguments: ["i32", "i32", "i32", "pointer", "pointer"], return: "i32" },
   getsockname: { arguments: ["i32", "pointer", "pointer"], return: "i32" },
   inet_pton: { arguments: ["i32", "string", "pointer"], return: "i32" },
   sendto: { arguments: ["i32", "pointer", "u64", "i32", "pointer", "u32"], return: "i64" },
 } as const;
 
-type Libc = OptionSetter & {
+type Libc = OptionFunctions & {
   getsockname(descriptor: number, address: Uint8Array, length: Uint32Array): number;
   inet_pton(family: number, host: string, target: Uint8Array): number;
   sendto(

@@ -5,13 +5,22 @@
  * - Receive offload: datagrams that arrive together are joined into one buffer.
  * - Sending a datagram that IP must not fragment.
  *
+ * A sandbox such as gVisor accepts options that it ignores, so an option counts as supported only if
+ * it can be read back. Each stream also tests its own path (protocol/stream/segmentation.ts).
  * `RUSTY_BOAT_UDP_OFFLOAD=off` disables both offloads, for drivers that implement them incorrectly.
  */
-import { type OutgoingDatagram, splitSegments } from "../../base/network.ts";
+import { datagramBytesDefault, type OutgoingDatagram, splitSegments } from "../../base/network.ts";
 
-/** The function of the C library that sets the options. Each runtime loads it in its own way. */
-export type OptionSetter = {
+/** The C library's functions for socket options. Each runtime loads them in its own way. */
+export type OptionFunctions = {
   setsockopt(descriptor: number, level: number, name: number, value: Int32Array, bytes: 4): number;
+  getsockopt(
+    descriptor: number,
+    level: number,
+    name: number,
+    value: Int32Array,
+    bytes: Uint32Array,
+  ): number;
 };
 
 /** How a runtime passes buffers to the kernel. */
@@ -48,13 +57,24 @@ const mtuDiscovery = { want: 1, always: 2 } as const;
 
 export class UdpOffload {
   readonly canSegment: boolean;
-  readonly #set: (option: SocketOption, value: number) => boolean;
-  readonly #isIpv6: boolean;
+  readonly canForbidFragments: boolean;
+  readonly #library: OptionFunctions;
+  readonly #descriptor: number;
+  /** An IPv6 socket needs both options, because it can also send to IPv4 addresses. */
+  readonly #mtuOptions: readonly SocketOption[];
+  readonly #value = new Int32Array(new ArrayBuffer(4));
 
-  private constructor(set: (option: SocketOption, value: number) => boolean, isIpv6: boolean) {
-    this.#set = set;
-    this.#isIpv6 = isIpv6;
-    this.canSegment = isOffloadAllowed() && set(udpSegment, 0);
+  private constructor(library: OptionFunctions, descriptor: number, isIpv6: boolean) {
+    this.#library = library;
+    this.#descriptor = descriptor;
+    this.#mtuOptions = isIpv6 ? [ipMtuDiscover, ipv6MtuDiscover] : [ipMtuDiscover];
+    const segmentBytes = datagramBytesDefault.network;
+    this.canSegment =
+      isOffloadAllowed() &&
+      this.#withSegments(segmentBytes, () => this.#get(udpSegment)) === segmentBytes;
+    this.canForbidFragments = this.#withoutFragments(() =>
+      this.#mtuOptions.every((option) => this.#get(option) === mtuDiscovery.always),
+    );
   }
 
   /**
@@ -62,16 +82,12 @@ export class UdpOffload {
    * the C library.
    */
   static open(
-    library: OptionSetter | null,
+    library: OptionFunctions | null,
     descriptor: number,
     { isIpv6 }: { readonly isIpv6: boolean },
   ): UdpOffload | null {
     if (process.platform !== "linux" || library === null || descriptor < 0) return null;
-    const buffer = new Int32Array(new ArrayBuffer(4));
-    return new UdpOffload(({ level, name }, value) => {
-      buffer[0] = value;
-      return library.setsockopt(descriptor, level, name, buffer, 4) === 0;
-    }, isIpv6);
+    return new UdpOffload(library, descriptor, isIpv6);
   }
 
   joinReceived(): void {
@@ -118,18 +134,28 @@ export class UdpOffload {
     return result;
   }
 
-  #withoutFragments(send: () => void): void {
-    this.#setMtuDiscovery(mtuDiscovery.always);
-    send();
-    this.#setMtuDiscovery(mtuDiscovery.want);
+  #withoutFragments<T>(send: () => T): T {
+    for (const option of this.#mtuOptions) this.#set(option, mtuDiscovery.always);
+    const result = send();
+    for (const option of this.#mtuOptions) this.#set(option, mtuDiscovery.want);
+    return result;
   }
 
-  /**
-   * Sets the MTU discovery mode. An IPv6 socket needs both options, because it can also send to
-   * IPv4 addresses.
-   */
-  #setMtuDiscovery(value: number): void {
-    this.#set(ipMtuDiscover, value);
-    if (this.#isIpv6) this.#set(ipv6MtuDiscover, value);
+  #set({ level, name }: SocketOption, value: number): void {
+    this.#value[0] = value;
+    this.#library.setsockopt(this.#descriptor, level, name, this.#value, 4);
+  }
+
+  /** Returns null if the kernel does not know the option. */
+  #get({ level, name }: SocketOption): number | null {
+    const value = new Int32Array(1);
+    const status = this.#library.getsockopt(
+      this.#descriptor,
+      level,
+      name,
+      value,
+      Uint32Array.of(4),
+    );
+    return status === 0 ? value[0]! : null;
   }
 }
