@@ -90,6 +90,7 @@ import {
   writeBurst,
 } from "./stream/bursts.ts";
 import type { DatagramSizes } from "./stream/path-mtu.ts";
+import type { SendMode } from "./stream/sender.ts";
 import { type StreamTo, unusedStreams } from "./stream/status.ts";
 import { type Stream, Streams } from "./stream/streams.ts";
 
@@ -196,6 +197,7 @@ export class SecureChannels {
     this.#sourceBudget = new SourceBudget(options.random.below(2 ** 32));
     this.#streams = new Streams({
       sizes: options.streams.sizes,
+      acceptsSegments: options.streams.acceptsSegments,
       clientBytesMax: options.streams.clientBytesMax,
       sendPacket: (channel, packet, datagrams) => this.#sendBurst(channel, packet, datagrams),
       sendAck: (channel, ack) => this.#sendControl(channel, streamCodes["stream-ack"], ack),
@@ -395,7 +397,7 @@ export class SecureChannels {
   #sendBurst(
     channel: Channel,
     packet: Uint8Array,
-    { datagramBytes, isMtuProbe }: { readonly datagramBytes: number; readonly isMtuProbe: boolean },
+    { datagramBytes, mode }: { readonly datagramBytes: number; readonly mode: SendMode },
   ): void {
     if (!this.#canSend(channel)) return;
     const { keys } = channel;
@@ -407,8 +409,8 @@ export class SecureChannels {
     freeBytes(sealed.ciphertext);
     const to = channel.address;
     const burst = { to, bytes, segmentBytes: datagramBytes };
-    if (isMtuProbe) this.#outgoing.push({ to, bytes, isMtuProbe });
-    else if (this.#options.streams.acceptsSegments) addSegments(this.#outgoing, burst);
+    if (mode === "mtu-probe") this.#outgoing.push({ to, bytes, isMtuProbe: true });
+    else if (mode === "segmented") addSegments(this.#outgoing, burst);
     else this.#outgoing.push(...splitSegments(burst));
   }
 

@@ -72,7 +72,7 @@ export function openSocket(
     random: seededRandom(address.port * 2 ** 32 + Math.floor(clock.now())),
     transmit: (datagrams) => socket.send(datagrams),
     onChannelLost: (to) => hints?.onChannelLost(to),
-    ...simStreams(datagramBytesMax),
+    ...simStreams(network, datagramBytesMax),
   });
   let alarmAt = noDeadline;
   let cancelAlarm = (): void => {};

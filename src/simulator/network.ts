@@ -13,6 +13,7 @@ import {
   type OnDatagram,
   type OutgoingDatagram,
   portProbeBytes,
+  splitSegments,
 } from "../base/network.ts";
 import { between, type Random } from "../base/random.ts";
 import { kindOfDatagram, type VisibleKind } from "../protocol/datagram.ts";
@@ -88,6 +89,11 @@ export class SimNetwork {
   /** Whether newly opened sockets support `probePort`. */
   reportsClosedPorts = false;
   /**
+   * A segmented send of more datagrams than this is lost. If null, the processes that start from now
+   * on make no segmented sends.
+   */
+  segmentsMax: number | null = null;
+  /**
    * Returns the name of the machine that an address belongs to. "Port closed" responses between
    * different machines are rate-limited.
    */
@@ -102,6 +108,8 @@ export class SimNetwork {
     blocked: 0,
     duplicated: 0,
     "refusals-forged": 0,
+    "segmented-sends": 0,
+    "segmented-sends-lost": 0,
     "delivered-after-restart": 0,
     "duplicates-after-restart": 0,
   };
@@ -138,7 +146,9 @@ export class SimNetwork {
       address,
       ...(this.reportsClosedPorts && { probePort }),
       send: (datagrams) => {
-        if (socket.isOpen) for (const datagram of datagrams) this.#send(socket.address, datagram);
+        if (!socket.isOpen) return;
+        for (const buffer of datagrams)
+          for (const datagram of this.#split(buffer)) this.#send(socket.address, datagram);
       },
       close: () => {
         if (socket.isOpen) this.#sockets.delete(formatAddress(socket.address));
@@ -172,6 +182,16 @@ export class SimNetwork {
    */
   dropInFlight(isLost: InFlightFilter): void {
     this.#inFlightFilter = { sentBefore: this.#scheduledCount, isLost };
+  }
+
+  /** Returns the datagrams of a buffer, or none if it is a segmented send that is lost. */
+  #split(buffer: OutgoingDatagram): readonly OutgoingDatagram[] {
+    if (buffer.segmentBytes === undefined) return [buffer];
+    const datagrams = splitSegments(buffer);
+    if (datagrams.length === 1) return datagrams;
+    const isLost = datagrams.length > must(this.segmentsMax, "the network accepts segments");
+    this.counts[isLost ? "segmented-sends-lost" : "segmented-sends"] += 1;
+    return isLost ? [] : datagrams;
   }
 
   #send(from: Address, { to, bytes }: OutgoingDatagram): void {
@@ -270,9 +290,12 @@ export function dropOneWay(from: readonly string[], to: readonly string[]): Drop
 }
 
 /** Returns the channel options that enable streams for a simulated process. */
-export const simStreams = (datagramBytes: number): Pick<SecureChannelsOptions, "streams"> => ({
+export const simStreams = (
+  network: SimNetwork,
+  datagramBytes: number,
+): Pick<SecureChannelsOptions, "streams"> => ({
   streams: {
     sizes: { base: datagramBytes, max: Number.POSITIVE_INFINITY, searchAfterBytes: 4096 },
-    acceptsSegments: false,
+    acceptsSegments: network.segmentsMax !== null,
   },
 });

@@ -301,7 +301,7 @@ export class SimServer {
       // recreated.
       random: seededRandom(identity.incarnation * 1024 + this.#startCount),
       transmit: (datagrams) => network.send(datagrams),
-      ...simStreams(this.#settings.datagramBytesMax),
+      ...simStreams(this.#network, this.#settings.datagramBytesMax),
       onDropped: (reason) => this.#countDropped(reason),
     });
     this.#running = { network, channels, ...this.createProcess(opening) };

@@ -8,7 +8,7 @@
  *          A message can begin and end anywhere in a packet.
  * PACKET   u8 flags, u32 packet number, u48 stream offset, stream bytes
  *          Flag 1 requests an immediate acknowledgement.
- *          Flag 2 marks the bytes as padding for an MTU probe.
+ *          Flag 2 marks the bytes as padding, which probes the path.
  * ACK      u48 offset before which all bytes have arrived,
  *          u32 microseconds since the highest-numbered packet arrived,
  *          ranges of received packet numbers, highest range first: u32 first, u32 last

@@ -12,9 +12,16 @@ export type DatagramSizes = {
   readonly base: number;
   /** The largest datagram size to probe. */
   readonly max: number;
-  /** Overrides `tuning.searchAfterBytes`. The simulator lowers it because its streams are short. */
+  /** Overrides the default of `searchAfterBytesOf`. The simulator's streams are too short for it. */
   readonly searchAfterBytes?: number;
 };
+
+/**
+ * Returns the number of bytes that a stream must carry before it probes its path. This keeps the
+ * overhead of probing small.
+ */
+export const searchAfterBytesOf = (sizes: DatagramSizes): number =>
+  sizes.searchAfterBytes ?? 64 << 10;
 
 /**
  * The UDP payload sizes to probe. They correspond to MTUs of 1400 (tunnels), 1500 (over IPv6 and
@@ -23,11 +30,6 @@ export type DatagramSizes = {
 export const probeSizes = [1352, 1452, 1472, 8952] as const;
 
 const tuning = {
-  /**
-   * Number of bytes that the stream must carry before each search for a larger MTU. This keeps the
-   * overhead of probing small.
-   */
-  searchAfterBytes: 64 << 10,
   /**
    * The interval between searches, which grows by `factor` from `min` to `max`. Searches are
    * repeated because a probe can be lost like any other datagram.
@@ -59,7 +61,7 @@ export class PathMtu {
 
   constructor(sizes: DatagramSizes) {
     this.#sizes = sizes;
-    this.#searchAfterBytes = sizes.searchAfterBytes ?? tuning.searchAfterBytes;
+    this.#searchAfterBytes = searchAfterBytesOf(sizes);
     this.#searchAtOffset = this.#searchAfterBytes;
     this.datagramBytes = sizes.base;
   }

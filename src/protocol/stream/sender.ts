@@ -10,6 +10,7 @@ import { assert } from "../../base/assert.ts";
 import { copyRange, freeBytes } from "../../base/bytes.ts";
 import { addMs, distantPast, type Millis, millis, minTime, noDeadline } from "../../base/ids.ts";
 import { writeU32 } from "../../base/little-endian.ts";
+import { segmentLimits } from "../../base/network.ts";
 import { RoundTrip } from "../round-trip.ts";
 import { BurstSize } from "./burst-size.ts";
 import { burstBytesOf, datagramCountOf, packetCapacity } from "./bursts.ts";
@@ -22,7 +23,8 @@ import {
   streamLimits,
   writePacketHeader,
 } from "./packets.ts";
-import { type DatagramSizes, PathMtu } from "./path-mtu.ts";
+import { type DatagramSizes, PathMtu, searchAfterBytesOf } from "./path-mtu.ts";
+import { Segmentation, segmentedProbeCount } from "./segmentation.ts";
 
 const tuning = {
   /**
@@ -49,13 +51,21 @@ const tuning = {
   packetWindow: 1 / 2,
 } as const;
 
+/**
+ * How a packet's datagrams are passed to the socket: one by one, as one buffer that the kernel
+ * splits (segmentation.ts), or as one datagram that IP must not fragment (path-mtu.ts).
+ */
+export type SendMode = "single" | "segmented" | "mtu-probe";
+
 export type PacketOutput = {
+  /** Whether the socket supports the mode "segmented". */
+  readonly acceptsSegments: boolean;
   /**
    * A scratch buffer that is large enough for a whole burst. The sender writes each packet at the
    * start of the buffer.
    */
   readonly buffer: Uint8Array;
-  readonly send: (packetBytes: number, datagramBytes: number, isMtuProbe: boolean) => void;
+  readonly send: (packetBytes: number, datagramBytes: number, mode: SendMode) => void;
 };
 
 type QueuedMessage = {
@@ -69,11 +79,18 @@ type QueuedMessage = {
 /** A range of stream offsets. `from` is inclusive and `to` is exclusive. */
 type Span = { from: number; readonly to: number };
 
+type PacketToSend = Readonly<Span> & {
+  readonly datagramBytes: number;
+  readonly needsAckNow: boolean;
+  readonly maySegment: boolean;
+};
+
 type SentPacket = Readonly<Span> & {
   readonly number: number;
   readonly datagramCount: number;
   /** Size of the packet's largest datagram. */
   readonly datagramBytes: number;
+  readonly isSegmented: boolean;
   readonly mark: DeliveryMark;
 };
 
@@ -90,6 +107,7 @@ export class StreamSender {
   readonly #roundTrip = new RoundTrip();
   readonly #burstSize = new BurstSize();
   readonly #mtu: PathMtu;
+  readonly #segmentation: Segmentation;
   readonly #baseDatagramBytes: number;
   /** The messages that have not been fully delivered, in stream order. */
   readonly #messages: QueuedMessage[] = [];
@@ -120,6 +138,7 @@ export class StreamSender {
     this.#nextNumber = firstNumber;
     this.#congestion = new CongestionControl(initialWindowBytes, sizes);
     this.#mtu = new PathMtu(sizes);
+    this.#segmentation = new Segmentation(searchAfterBytesOf(sizes));
     this.#baseDatagramBytes = sizes.base;
   }
 
@@ -203,6 +222,7 @@ export class StreamSender {
     const highest = ack.ranges[0]!.last;
     if (highest >= this.#nextNumber || ack.offset > this.#sentOffset) return false;
     this.#mtu.onAck(ack);
+    this.#segmentation.onAck(ack, this.#sentOffset);
     this.#highestAcknowledged = Math.max(this.#highestAcknowledged, highest);
     this.#onDelivered(ack.offset);
     const remaining: SentPacket[] = [];
@@ -246,6 +266,9 @@ export class StreamSender {
   #record(now: Millis, packet: SentPacket, outcome: "acknowledged" | "lost"): void {
     this.#burstSize.record(packet.datagramCount, outcome);
     this.#mtu.record(now, packet.datagramBytes, outcome);
+    if (!packet.isSegmented) return;
+    if (outcome === "lost") this.#segmentation.onLost(packet.datagramCount, this.#sentOffset);
+    else this.#segmentation.onDelivered(packet.datagramCount);
   }
 
   #detectLoss(now: Millis): void {
@@ -281,7 +304,7 @@ export class StreamSender {
       if (congestion.inFlightBytes >= windowBytes) break;
       if (span === null) congestion.onNothingToSend();
       if (span === null || now < congestion.nextSendAt) break;
-      this.#mtu.searchIfDue(now, this.#endOffset, (bytes) => this.#sendMtuProbe(bytes, output));
+      this.#probePath(now, span, output);
       const { datagramBytes } = this.#mtu;
       const fitting = Math.ceil((tuning.packetWindow * windowBytes) / datagramBytes);
       const count = Math.min(this.#burstSize.datagramCount, fitting);
@@ -294,9 +317,26 @@ export class StreamSender {
       const { window, bytes } = tuning.ackEvery;
       const needsAckNow =
         isRepeated || this.#bytesSinceAckRequest >= Math.min(window * windowBytes, bytes);
-      this.#sendPacket(now, { from, to, datagramBytes, needsAckNow }, output);
+      // A retransmission is never segmented, so that the offload cannot lose the same bytes twice.
+      const maySegment = this.#segmentation.isEnabled && !isRepeated;
+      this.#sendPacket(now, { from, to, datagramBytes, needsAckNow, maySegment }, output);
     }
     if (now >= this.#probeAt()) this.#sendProbe(now, output);
+  }
+
+  /** Tests whether the path carries larger datagrams and segmented sends, if either test is due. */
+  #probePath(now: Millis, next: Span, output: PacketOutput): void {
+    this.#mtu.searchIfDue(now, this.#endOffset, (bytes) =>
+      this.#sendPadding(bytes, "mtu-probe", output),
+    );
+    if (!output.acceptsSegments || !this.#segmentation.isProbeDue(this.#sentOffset)) return;
+    // The offload gains nothing for short messages, or for the large datagrams of loopback.
+    const { datagramBytes } = this.#mtu;
+    const canGain =
+      next.to - next.from > datagramBytes &&
+      segmentedProbeCount * datagramBytes <= segmentLimits.bytesMax;
+    if (canGain)
+      this.#segmentation.onProbeSent(this.#sendPadding(datagramBytes, "segmented", output));
   }
 
   /**
@@ -330,20 +370,23 @@ export class StreamSender {
     const from = this.#deliveredOffset;
     const capacity = packetCapacity(datagramBytes, 1) - packetHeaderBytes;
     const to = Math.min(this.#sentOffset, from + capacity);
-    this.#sendPacket(now, { from, to, datagramBytes, needsAckNow: true }, output);
+    this.#sendPacket(
+      now,
+      { from, to, datagramBytes, needsAckNow: true, maySegment: false },
+      output,
+    );
   }
 
-  #sendPacket(
-    now: Millis,
-    packet: Span & { readonly datagramBytes: number; readonly needsAckNow: boolean },
-    { buffer, send }: PacketOutput,
-  ): void {
-    const { from, to, datagramBytes, needsAckNow } = packet;
+  #sendPacket(now: Millis, packet: PacketToSend, { buffer, send }: PacketOutput): void {
+    const { from, to, datagramBytes, needsAckNow, maySegment } = packet;
     const number = this.#nextNumber++;
     const packetBytes = packetHeaderBytes + to - from;
     writePacketHeader(buffer, { number, offset: from, needsAckNow, isPadding: false });
     this.#copy(from, to, buffer);
-    send(packetBytes, datagramBytes, false);
+    const burstBytes = burstBytesOf(packetBytes, datagramBytes);
+    // A packet of one full datagram can share a buffer with its neighbors (joined-datagrams.ts).
+    const isSegmented = maySegment && burstBytes >= datagramBytes;
+    send(packetBytes, datagramBytes, isSegmented ? "segmented" : "single");
     if (needsAckNow) this.#bytesSinceAckRequest = 0;
     this.#lastSentAt = now;
     this.#inFlight.push({
@@ -351,17 +394,20 @@ export class StreamSender {
       to,
       number,
       datagramCount: datagramCountOf(packetBytes, datagramBytes),
-      datagramBytes: Math.min(datagramBytes, burstBytesOf(packetBytes, datagramBytes)),
+      datagramBytes: Math.min(datagramBytes, burstBytes),
+      isSegmented,
       mark: this.#congestion.onSent(now, to - from),
     });
   }
 
-  #sendMtuProbe(datagramBytes: number, { buffer, send }: PacketOutput): number {
+  /** Sends a packet without stream bytes, whose loss delays nothing. Returns its number. */
+  #sendPadding(datagramBytes: number, mode: SendMode, { buffer, send }: PacketOutput): number {
     const number = this.#nextNumber++;
-    const packetBytes = packetCapacity(datagramBytes, 1);
+    const count = mode === "segmented" ? segmentedProbeCount : 1;
+    const packetBytes = packetCapacity(datagramBytes, count);
     buffer.fill(0, 0, packetBytes);
     writePacketHeader(buffer, { number, offset: 0, needsAckNow: true, isPadding: true });
-    send(packetBytes, datagramBytes, true);
+    send(packetBytes, datagramBytes, mode);
     return number;
   }
 

@@ -14,7 +14,7 @@ import { codeOfKind, type DatagramKind, type DatagramToSend } from "../datagram.
 import { decodeAck, encodeAck, readPacketHeader, streamLimits } from "./packets.ts";
 import type { DatagramSizes } from "./path-mtu.ts";
 import { type OnMessage, StreamReceiver } from "./receiver.ts";
-import { StreamSender } from "./sender.ts";
+import { type SendMode, StreamSender } from "./sender.ts";
 import { type Route, smallBatchBytes, unusedStreams } from "./status.ts";
 
 export const streamBudgets = {
@@ -44,13 +44,14 @@ export const streamBudgets = {
 
 export type StreamHost<Channel> = {
   readonly sizes: DatagramSizes;
+  readonly acceptsSegments: boolean;
   /** Overrides `streamBudgets.clientBytesMax`. */
   readonly clientBytesMax?: number | undefined;
   /** Encrypts and sends a packet. `packet` is valid only during the call. */
   readonly sendPacket: (
     channel: Channel,
     packet: Uint8Array,
-    datagrams: { readonly datagramBytes: number; readonly isMtuProbe: boolean },
+    datagrams: { readonly datagramBytes: number; readonly mode: SendMode },
   ) => void;
   readonly sendAck: (channel: Channel, ack: Uint8Array) => void;
   /** Called when a stream cannot continue. The host must close the channel and call `remove`. */
@@ -287,9 +288,10 @@ export class Streams<Channel> {
       this.#packetBuffer ??= new Uint8Array(1 << 16);
       const buffer = this.#packetBuffer;
       sender.flush(now, {
+        acceptsSegments: host.acceptsSegments,
         buffer,
-        send: (packetBytes, datagramBytes, isMtuProbe) =>
-          host.sendPacket(channel, buffer.subarray(0, packetBytes), { datagramBytes, isMtuProbe }),
+        send: (packetBytes, datagramBytes, mode) =>
+          host.sendPacket(channel, buffer.subarray(0, packetBytes), { datagramBytes, mode }),
       });
       sendAt = sender.nextDeadline(now);
     }

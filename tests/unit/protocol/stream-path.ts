@@ -15,6 +15,7 @@ import { bernoulli } from "../../support/simulator/chance.ts";
 import { addressOf, cluster, keys } from "./wire.ts";
 
 export type PathOptions = {
+  datagramBytes?: number;
   roundTripMs?: number;
   loss?: number;
   duplicates?: number;
@@ -22,6 +23,8 @@ export type PathOptions = {
   jitterMs?: number;
   bottleneck?: Partial<Bottleneck>;
   seed?: number;
+  /** A segmented send of more datagrams is lost. With null, the sockets have no offload. */
+  segmentsMax?: number | null;
 };
 
 export const wideLink: Bottleneck = {
@@ -41,6 +44,8 @@ export class Path {
     this.options = options;
     const random = seededRandom(options.seed ?? 1);
     this.#random = random;
+    const { segmentsMax = Number.POSITIVE_INFINITY } = options;
+    this.network.segmentsMax = segmentsMax;
     this.queues = new LinkQueues({ ...wideLink, ...options.bottleneck });
     this.network.deliveryModel = {
       planDeliveries: (sent, now) => {
@@ -107,7 +112,8 @@ export class End {
     this.#path = path;
     this.address = addressOf(host);
     this.node = node === 0 ? 0 : nodeId(node);
-    const streams = { sizes: { base: 1200, max: Number.POSITIVE_INFINITY }, acceptsSegments: true };
+    const sizes = { base: path.options.datagramBytes ?? 1200, max: Number.POSITIVE_INFINITY };
+    const streams = { sizes, acceptsSegments: network.segmentsMax !== null };
     this.channels = new SecureChannels({
       ...{ me: { cluster, node: this.node, incarnation: 100 + host }, keys, random },
       streams,
@@ -123,7 +129,7 @@ export class End {
           this.sent.bytes += bytes.length;
           if (!isMtuProbe) this.sent.largest = Math.max(this.sent.largest, segmentBytes);
         }
-        this.#socket.send(datagrams);
+        this.#socket.send(buffers);
       },
     });
     this.#socket = network.open(this.address, (from, bytes) => {

@@ -152,6 +152,7 @@ describe("throughput and congestion control", () => {
     one.transfer(two, 2);
     const before = two.sent.datagrams;
     const numbers = one.packetCount;
+    Object.assign(one.sent, { buffers: 0, datagrams: 0 });
     one.transfer(two, 2);
     expect(one.packetCount - numbers).toBeLessThan((2 * mebibyte) / 50_000);
     expect(two.sent.datagrams - before).toBeLessThan(40);
