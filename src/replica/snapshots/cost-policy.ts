@@ -3,6 +3,10 @@
  * writing a snapshot. As a result, restart time depends on the size of the state rather than on the
  * number of operations processed. The log size limits in `SnapshotSettings` still apply as well.
  *
+ * While a large store is being filled, a node writes a snapshot each time the store doubles in size.
+ * Skipping these snapshots would save a tenth of the CPU time if the values are large, but every
+ * later startup would take 45% longer.
+ *
  * All costs are estimates in microseconds, supplied by the state machine. Nothing is actually
  * timed, so the decisions are deterministic.
  */
@@ -21,12 +25,6 @@ export type CostRule = {
    * so that `inspect` can show the complete log for a while.
    */
   readonly replayUsMin: number;
-  /**
-   * With spare disk space, the log may grow to this multiple of the active snapshot's size. With the
-   * default, a node writes 1.4 bytes for each byte of its log instead of 2, and its slowest restart
-   * takes about 1.5 times as long.
-   */
-  readonly logFactor: number;
   /**
    * The value of `replayFactor` to use during shutdown. Likewise, `stopReplayUsMin` replaces
    * `replayUsMin`.
@@ -48,7 +46,6 @@ export type CostRule = {
 export const defaultCostRule: CostRule = {
   replayFactor: 2,
   replayUsMin: 100_000,
-  logFactor: 3,
   stopReplayFactor: 1 / 10,
   stopReplayUsMin: 10_000,
   stopSnapshotUsMax: 500_000,

@@ -27,7 +27,7 @@ export type SnapshotSettings = {
   readonly everyEntries: number;
   /**
    * Number of journal bytes after which a snapshot is taken, even if `everyEntries` has not been
-   * reached. A large snapshot and spare disk space raise this limit (snapshot-policy.ts).
+   * reached.
    */
   readonly everyBytes: number;
   /**

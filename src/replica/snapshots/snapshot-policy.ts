@@ -42,8 +42,6 @@ type SnapshotPolicyOptions = {
    * snapshots whose only purpose is a faster restart.
    */
   readonly hasDiskRoom: () => boolean;
-  /** Returns the free disk space minus the amount that is reserved for the node's budgets. */
-  readonly spareDiskBytes: () => number;
 };
 
 export class SnapshotPolicy {
@@ -84,19 +82,7 @@ export class SnapshotPolicy {
     const activeBytes = active?.bytes ?? 0;
     if (activeBytes > settings.everyBytes && bytes < activeBytes) return null;
     if (entries >= settings.everyEntries) return "entries";
-    return bytes >= settings.everyBytes && !this.#mayLogGrow(bytes, activeBytes) ? "bytes" : null;
-  }
-
-  /**
-   * Whether the log may exceed the size that the disk budget covers. It takes at most half of the
-   * space that is left after the next snapshot, and the writes during it, have been set aside. The
-   * quota therefore does not depend on it. Only the cost rule keeps such a log quick to replay.
-   */
-  #mayLogGrow(logBytes: number, activeBytes: number): boolean {
-    if (this.#cost === null || logBytes >= this.#cost.rule.logFactor * activeBytes) return false;
-    const { applier, spareDiskBytes } = this.#options;
-    const stateBytes = applier.machine.pacing?.stateBytes() ?? activeBytes;
-    return logBytes <= spareDiskBytes() - 2 * stateBytes;
+    return bytes >= settings.everyBytes ? "bytes" : null;
   }
 
   /** Requests a snapshot that covers `index`. Does nothing if that entry is not applied yet. */

@@ -5,7 +5,6 @@
 import { expect } from "bun:test";
 import { isWarning } from "../../../src/base/node-event.ts";
 import { putOperation, storeLimits } from "../../../src/operations/command.ts";
-import { defaultCostRule } from "../../../src/replica/snapshots/cost-policy.ts";
 import type { SnapshotSettings } from "../../../src/replica/snapshots/snapshot-file.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { deliverReliably } from "../../../src/simulator/network.ts";
@@ -28,8 +27,6 @@ export class LaggingCluster {
   constructor(settings: Partial<SnapshotSettings> = {}, linkBytesPerMs = 200) {
     const snapshots = {
       everyBytes: 50_000,
-      // Only a lagging follower can then make the journal much larger than the store.
-      costRule: { ...defaultCostRule, logFactor: 1 },
       keptBytesMax: 25_000,
       backlogBytesMax: 100_000,
       chunkBytes: 16_000,

@@ -338,7 +338,6 @@ function drawCostRule(random: Random): CostRule {
   return {
     replayFactor: pick(random, [0.002, 0.02, 0.1, 2]),
     replayUsMin: pick(random, [1, 100]),
-    logFactor: 3,
     stopReplayFactor: pick(random, [0, 0, 0.01]),
     stopReplayUsMin: pick(random, [1, 30]),
     stopSnapshotUsMax: pick(random, [5100, 500_000, 500_000]),

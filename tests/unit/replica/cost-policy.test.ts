@@ -171,15 +171,11 @@ test("a larger store waits until replaying the log would cost twice as much as w
   expect(countOf(world.leader, "snapshots-taken")).toBe(1);
 });
 
-test.each([
-  ["doubled, on a small disk", 0, 4],
-  ["quadrupled, with spare disk space", Infinity, 2],
-])("a growing store is rewritten each time it has %s", (_, spareBytes, count) => {
+test("a growing store is rewritten each time it has doubled, and no more often", () => {
   const world = new World(1, { everyBytes: 35_000 });
-  world.leader.spareDiskBytes = () => spareBytes;
   for (let at = 0; at < 40; at++) world.run(putOperation(`large${at}`, new Uint8Array(10_000)));
   world.cluster.clock.advance(1000);
-  expect(countOf(world.leader, "snapshots-taken")).toBe(count);
+  expect(countOf(world.leader, "snapshots-taken")).toBe(4);
 });
 
 test("entries that are replayed after a restart count toward the next snapshot [slow]", () => {

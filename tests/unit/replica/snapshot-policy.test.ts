@@ -11,26 +11,19 @@ function server({
   bytes = 0,
   appliedUs = 0,
   hasDiskRoom = true,
-  spareBytes = 0,
-  stateBytes = 500,
-  costRule = defaultCostRule,
   costs = null,
   applier = null,
 }) {
   return new SnapshotPolicy({
-    settings: { everyEntries: 100, everyBytes: 1000, costRule },
+    settings: { everyEntries: 100, everyBytes: 1000, costRule: defaultCostRule },
     applier: applier ?? {
       applied,
-      machine: {
-        costs: costs ?? { appliedUs, snapshotUs: () => 5000 },
-        pacing: { stateBytes: () => stateBytes },
-      },
+      machine: { costs: costs ?? { appliedUs, snapshotUs: () => 5000 } },
     },
     journal: { bytesWritten: 0 },
     snapshotBytes: 2000,
     bytesAfterSnapshot: bytes,
     hasDiskRoom: () => hasDiskRoom,
-    spareDiskBytes: () => spareBytes,
   });
 }
 
@@ -42,19 +35,6 @@ test.each([
   [{ appliedUs: 100_000, hasDiskRoom: false }, null],
   [{ applied: 10, bytes: 1000, appliedUs: 100_000 }, null],
 ])("with %j, the reason is %p", (state, reason) => {
-  expect(server(state).reason(active)).toBe(reason);
-});
-
-test.each([
-  [{ bytes: 1499, spareBytes: 1e9 }, null],
-  [{ bytes: 1500, spareBytes: 1e9 }, "bytes"],
-  [{ bytes: 1200, spareBytes: 2200 }, null],
-  [{ bytes: 1200, spareBytes: 2199 }, "bytes"],
-  [{ bytes: 1200, spareBytes: 2200, stateBytes: 501 }, "bytes"],
-  [{ bytes: 1200, spareBytes: 1e9, costRule: null }, "bytes"],
-  [{ bytes: 1200, spareBytes: 1e9, applied: 110 }, "entries"],
-  [{ bytes: 1200, spareBytes: 1e9, appliedUs: 100_000 }, "cost"],
-])("with spare disk space, the log may grow further: %j gives %p", (state, reason) => {
   expect(server(state).reason(active)).toBe(reason);
 });
 
