@@ -115,9 +115,14 @@ const folderOfModule = 'var moduleFolder = typeof __dirname === "string" ? __dir
 
 /**
  * Code that stops a program at startup on a version of Node.js that the library cannot run on,
- * because npm only warns about `engines`.
+ * because npm only warns about `engines`. Bun and Deno report the version that they imitate, so they
+ * are not checked.
  */
-const runtimeCheck = `if (Promise.withResolvers === undefined) throw new Error("rusty-boat needs Node.js ${project.engines.node}");`;
+const runtimeCheck = `{
+  const { node, bun, deno } = globalThis.process?.versions ?? {};
+  if (!bun && !deno && parseInt(node) < ${project.engines.node.replace(">=", "")})
+    throw new Error("rusty-boat needs Node.js ${project.engines.node}");
+}`.replaceAll(/\n */g, " ");
 
 /**
  * A plugin that makes the other entry points import the library's classes by package name, so that

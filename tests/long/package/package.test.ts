@@ -231,10 +231,14 @@ for (const [name, command] of runtimes) {
   );
 }
 
-test.skipIf(node === null)("a version of Node.js that is too old fails at startup", async () => {
-  const program = `delete Promise.withResolvers;
+test.skipIf(node === null).each([
+  [{ node: "25.9.0" }, "rusty-boat needs Node.js >=26\n"],
+  [{ node: "26.0.0" }, ""],
+  [{ node: "24.2.0", deno: "2.5.0" }, ""],
+])("the runtime %j is checked at startup", async (versions, output) => {
+  const program = `Object.defineProperty(process, "versions", { value: ${JSON.stringify(versions)} });
     try { require("rusty-boat"); } catch (error) { console.log(error.message); }`;
-  expect(await run([node!, "-e", program])).toBe("rusty-boat needs Node.js >=26\n");
+  expect(await run([node!, "-e", program])).toBe(output);
 });
 
 test.skipIf(esbuild === null)("an application bundled as an ES module runs", async () => {
