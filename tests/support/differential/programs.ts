@@ -6,7 +6,7 @@
 import type { Boat, Job, Mirror, Worker } from "../../../src/index.ts";
 import type { TestCluster } from "../../../src/testing.ts";
 import { drawProgram } from "../model/programs/draw.ts";
-import { releasedFeatures } from "../model/programs/features.ts";
+import { ownFeatures } from "../model/programs/features.ts";
 import { perform, queueOf } from "../model/programs/library.ts";
 import type { Step } from "../model/programs/program.ts";
 import { type JobData, successorOf, throwsIn } from "../model/reference/calls.ts";
@@ -43,16 +43,6 @@ class Player {
 
   async take(step: Step): Promise<unknown> {
     if ("call" in step) return await this.take(step.call);
-    // The model's other cron expression lists every day explicitly, which 0.4.0 misinterpreted.
-    // cron.ts covers such expressions.
-    if (step.kind === "repeat" && step.isCron && step.seconds !== 5)
-      return await this.take({ ...step, seconds: 5 });
-    // The model omits "wait" to test the default, which is "allow" in the last release.
-    if (step.kind === "repeat" && step.overlap === "wait") {
-      const { group: _, ...ungrouped } = step;
-      return await this.take({ ...ungrouped, overlap: "skip" });
-    }
-    if (step.kind === "listJobs" && step.group !== undefined) return null;
     switch (step.kind) {
       case "work":
         return await this.#work(step);
@@ -78,13 +68,6 @@ class Player {
       case "fillStore":
       case "freeStore":
       case "manyRateNames":
-      // These calls do not exist in 0.4.0 and earlier.
-      case "selected":
-      case "pauseGroup":
-      case "resumeGroup":
-      case "countGroup":
-      case "groups":
-      case "removeQueue":
         return null;
       default: {
         const mirror = async () => (this.#mirror ??= await this.#boat.mirror({ prefix: "k/" }));
@@ -138,7 +121,7 @@ async function play(build: Build, seed: number, earlier?: readonly StepOutcome[]
   const player = new Player(build, cluster, [await cluster.connect(), await cluster.connect()]);
   const last: Step[] = [{ kind: "list", prefix: "k/" }, { kind: "summary" }];
   const outcomes: StepOutcome[] = [];
-  for (const [at, step] of [...drawProgram(seed, releasedFeatures).steps, ...last].entries()) {
+  for (const [at, step] of [...drawProgram(seed, ownFeatures).steps, ...last].entries()) {
     const startMs = timing.firstMs + at * timing.stepMs;
     await cluster.advance(Math.max(0, startMs - cluster.now));
     const isSkipped = isRefusal(earlier?.[at]?.reply);

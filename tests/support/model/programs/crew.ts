@@ -69,10 +69,10 @@ export class Crew {
       }
       if (!isQuick) await this.#untilFinished(run, context.signal);
       const { aborted } = context.signal;
-      const snoozeMs = aborted || isReleased ? undefined : this.#snoozeOnce(job);
+      const snoozeMs = aborted ? undefined : this.#snoozeOnce(job);
       report({ kind: aborted ? "abort" : "end", snoozeMs });
       context.signal.throwIfAborted();
-      if (snoozeMs !== undefined) throw new library.SnoozeError({ delayMs: snoozeMs });
+      if (snoozeMs !== undefined) throw new build.library.SnoozeError({ delayMs: snoozeMs });
       if (throwsIn(attempt, data)) throw errorOf(data);
       return "r".repeat(data.resultBytes ?? 1);
     };

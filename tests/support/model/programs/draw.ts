@@ -411,7 +411,7 @@ class Draw {
       ...this.#maybe("quick handlers", () => ({ isQuick: true as const })),
       ...this.#maybe("released worker", () => ({ isReleased: true as const })),
     } as const;
-    if ("isReleased" in step || !this.#subset.has("keepCompletedCount")) return step;
+    if (!this.#subset.has("keepCompletedCount")) return step;
     return { ...step, keepCompletedCount: this.#pick(0, 1, 1, 2) };
   }
 }

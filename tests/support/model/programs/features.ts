@@ -76,16 +76,6 @@ export const features = Object.keys(patterns) as Feature[];
 /** The features of programs that only use the library in this checkout. */
 export const ownFeatures = features.filter((feature) => feature !== "released worker");
 
-const unreleased: readonly Feature[] = [
-  "bytesPerGroup",
-  "snooze",
-  "timed pause",
-  "keepCompletedCount",
-];
-
-/** The features of programs that also run against the latest release. */
-export const releasedFeatures = ownFeatures.filter((feature) => !unreleased.includes(feature));
-
 /**
  * Returns the features that a run used. `parts` contains the setup and the executed steps with
  * their replies.

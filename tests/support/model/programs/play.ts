@@ -433,8 +433,8 @@ class Player {
   #stop(worker: number): void {
     const state = this.#state;
     const own = [...state.runs.values()].filter((run) => run.worker === worker);
-    // A full store may reject the count of interruptions, and a released worker does not keep it.
-    const isCounted = hasAmpleRoom(state) && !state.workers.get(worker)!.options.isReleased;
+    // A full store may reject the count of interruptions.
+    const isCounted = hasAmpleRoom(state);
     for (const { job, isRevoked } of own) {
       if (isRevoked) continue;
       job.interruptions.least += Number(isCounted);

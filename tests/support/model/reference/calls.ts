@@ -162,10 +162,7 @@ export type WorkerOptions = {
    * finish.
    */
   readonly isQuick?: true;
-  /**
-   * If set, the worker runs the library of the latest release. It cannot snooze a job, and does not
-   * count interruptions.
-   */
+  /** If set, the worker runs the library of the latest release. */
   readonly isReleased?: true;
 };
 

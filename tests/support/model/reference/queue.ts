@@ -63,7 +63,6 @@ export type Job = {
    * Whether the job may lack its data and result, which a full store drops when the job finishes.
    */
   mayBeBare: boolean;
-  mayLackLimit?: boolean;
   /** Bounds on the real time at which the job completed. */
   completion?: { readonly from: number; readonly to: number };
 };
@@ -325,8 +324,7 @@ function describe(job: Job, clock: Clock): unknown {
     priority: priorityOf(job),
     group: job.rules.group,
     attempts: failures,
-    // The last release does not keep the limit in a completed job.
-    maxAttempts: job.mayLackLimit ? oneOf(job.rules.attempts, undefined) : job.rules.attempts,
+    maxAttempts: job.rules.attempts,
     interruptions: new Any(
       `${least} to ${most}`,
       (count = 0 as never) => count >= least && count <= most,

@@ -134,7 +134,6 @@ export function onReleased(state: State, job: Job): void {
     job.due = after(clock, snoozeMs, at);
     return;
   }
-  job.mayLackLimit = options.isReleased === true;
   if (!throwsIn(job.failures + 1, data)) return complete(state, job, at);
   job.failures += 1;
   job.errors += 1;
@@ -145,7 +144,7 @@ export function onReleased(state: State, job: Job): void {
     return;
   }
   job.state = "failed";
-  job.interruptions = { least: 0, most: options.isReleased ? job.interruptions.most : 0 };
+  job.interruptions = { least: 0, most: 0 };
   job.keptUntil = rules.keepFailedMs === undefined ? null : after(clock, rules.keepFailedMs, at);
   job.mayBeBare = !hasAmpleRoom(state);
   store.queue.jobs.set(job.id, job);
