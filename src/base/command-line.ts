@@ -74,7 +74,7 @@ export type SuggestedCommand = {
 
 /**
  * A sentence that consists of text and commands. It travels as JSON in a node's status, where
- * release 0.5.0 requires exactly these fields of a command.
+ * `isAdvice`, also that of the previous release, requires all three fields of a command.
  */
 export type Advice = readonly (
   | string

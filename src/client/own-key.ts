@@ -40,5 +40,4 @@ export function ownFailure(
  * cluster secret. Otherwise returns undefined.
  */
 export const findRejectedKey = (nodes: readonly NodeReport[]): NodeReport["rejectedKey"] =>
-  nodes.find(({ reachability }) => reachability.kind === "other-secret" && !reachability.isTooOld)
-    ?.rejectedKey;
+  nodes.find(({ reachability }) => reachability.kind === "other-secret")?.rejectedKey;

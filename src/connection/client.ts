@@ -470,7 +470,6 @@ const openSocket = (
     },
     onDropped: (reason, from) => {
       if (reason === "wrong-key") core.onOtherSecret(from);
-      if (reason === "old-release") core.onOtherSecret(from, true);
     },
     onChannelLost: (address) => {
       core.onChannelLost(address);

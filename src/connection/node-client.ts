@@ -9,7 +9,6 @@ import { datagramBytesDefault } from "../base/network.ts";
 import { explainDenial } from "../client/denial.ts";
 import {
   denialIn,
-  formatReachability,
   type NodeQuery,
   type NodeResponse,
   type Reachability,
@@ -170,9 +169,7 @@ export class StatusPoller {
     if (node.refusal !== null) return { kind: "denied", reason: node.refusal };
     if (reachability.kind === "refused") return reachability;
     if (reachability.kind === "other-secret")
-      return reachability.isTooOld === true
-        ? { kind: "denied", reason: `it ${formatReachability(reachability)}` }
-        : { kind: reachability.kind, keyName: keys.of("named")[0]?.keyInfo?.name };
+      return { kind: reachability.kind, keyName: keys.of("named")[0]?.keyInfo?.name };
     return { kind: "silent", ms: timeoutMs };
   }
 }

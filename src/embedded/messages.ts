@@ -68,8 +68,8 @@ export type Welcome = {
   readonly access: Access;
   /** The options that set the serving process's address and secret. */
   readonly settings: NetworkSettings;
-  /** The node's tuning options. Not sent by release 0.3.0 and earlier. */
-  readonly tuning?: Tuning;
+  /** The node's tuning options. */
+  readonly tuning: Tuning;
   /**
    * The backup location if another caller of `open` is already running a backup, or null otherwise.
    */

@@ -18,7 +18,6 @@ import {
   handshakeAt,
   hasValidMac,
   nonceBytes,
-  retiredCodes,
 } from "../protocol/channel/handshake.ts";
 import { type RoleKeys, roles, wellKnownKeys } from "../protocol/encryption.ts";
 
@@ -32,10 +31,8 @@ type SecretCheck = {
   readonly onMissingSecret: () => void;
 };
 
-const challengeCodes: readonly number[] = [codes.challenge, retiredCodes.challenge];
-
 const isChallenge = (bytes: Uint8Array): boolean =>
-  bytes.length >= challengeBytes && challengeCodes.includes(bytes[handshakeAt - 1]!);
+  bytes.length >= challengeBytes && bytes[handshakeAt - 1] === codes.challenge;
 
 const isSignedWith = (keys: RoleKeys, challenge: Uint8Array): boolean =>
   roles.some((role) => keys.of(role).some((key) => hasValidMac(key, challenge)));

@@ -85,10 +85,7 @@ function listen(
       onConnectionRefused: (address) => {
         if (address !== undefined) push({ kind: "port-refused", address });
       },
-      onDropped: (reason, address) => {
-        replica.counters.add(`dropped-${reason}`);
-        if (reason === "old-release") push({ kind: "old-handshake", address });
-      },
+      onDropped: (reason) => replica.counters.add(`dropped-${reason}`),
     },
     driver: {
       replica,

@@ -48,13 +48,7 @@ import { readU16, readU32, readU48, writeU32 } from "../base/little-endian.ts";
 import { type OutgoingDatagram, splitSegments } from "../base/network.ts";
 import type { Random } from "../base/random.ts";
 import type { MeasuredUse } from "../machine/shared-limits.ts";
-import {
-  codes,
-  encodeUnknown,
-  handshakeAt,
-  retiredCodes,
-  unknownBytes,
-} from "./channel/handshake.ts";
+import { codes, encodeUnknown, handshakeAt, unknownBytes } from "./channel/handshake.ts";
 import type { HandshakeHost } from "./channel/host.ts";
 import { Initiator } from "./channel/initiator.ts";
 import type { ChannelKeys } from "./channel/keys.ts";
@@ -439,8 +433,6 @@ export class SecureChannels {
     if (code === streamCodes.stream) return this.#onPartOfBurst(from, range);
     const bytes =
       length === range.bytes.length ? range.bytes : range.bytes.subarray(range.from, range.to);
-    if (code === retiredCodes.open || code === retiredCodes.openNamed)
-      return this.#mayAnswer(from) ? "old-release" : "too-many-from-source";
     const handshakeBytes = handshakeBytesOf(code);
     if (handshakeBytes === undefined) return this.#onDatagram(from, bytes);
     return length === handshakeBytes ? this.#onHandshakeMessage(from, bytes) : "wrong-length";
@@ -453,7 +445,6 @@ export class SecureChannels {
         if (!this.#mayAnswer(from)) return "too-many-from-source";
         return this.#responder.onHello(now, from, bytes);
       case codes.challenge:
-      case retiredCodes.challenge:
         return this.#initiator.onChallenge(now, from, bytes);
       case codes.initiate:
         if (!this.#mayAnswer(from)) return "too-many-from-source";

@@ -35,8 +35,6 @@ export type ReplicaInput =
    * address.
    */
   | { readonly kind: "port-refused"; readonly address: Address }
-  /** The process at this address has no handshake in common with this server. */
-  | { readonly kind: "old-handshake"; readonly address: Address }
   /**
    * Asks the server to take a snapshot before shutting down, which speeds up the next start. This
    * input is sent only if `snapshots.hasWorkBeforeStop` is true. The server keeps serving requests

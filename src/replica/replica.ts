@@ -155,7 +155,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
 
   #handleInput(input: ReplicaInput): void {
     const { now, state, lifeCycle, snapshots, leaderMonitor } = this.#components;
-    const { oldReleases, timerProposer, plannedStop } = this.#components;
+    const { timerProposer, plannedStop } = this.#components;
     switch (input.kind) {
       case "datagram":
         return lifeCycle.isRunning ? this.#router.onDatagram(input.datagram) : undefined;
@@ -175,8 +175,6 @@ export class Replica<Machine extends StateMachine = StateMachine> {
         return this.#transferLeadership(input.target);
       case "port-refused":
         return leaderMonitor.onRefused(now, input.address);
-      case "old-handshake":
-        return oldReleases.onOldHandshake(now, input.address);
       case "snapshot-before-stop":
         return snapshots.prepareStop();
       case "snapshot-needed":

@@ -7,34 +7,14 @@
  * that opens the data folder can therefore add a record without holding the folder's locks.
  */
 import { createHash } from "node:crypto";
-import { existsSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { storeWord } from "../../backup/stores.ts";
 import type { StoreId } from "../../base/ids.ts";
 import { inheritOwner } from "../../platform/file-owner.ts";
 
-/**
- * Releases that support this feature level or a higher one keep a record of which stores have been
- * checked against the backup.
- */
-const firstRecordedLevel = 4;
-/**
- * The name of the file that marks a data folder as coming from an earlier release. Earlier releases
- * did not record checked stores, so every store counts as checked while this marker exists. The
- * marker is removed as soon as a check is recorded for a specific store.
- */
-const earlierReleaseName = "backup.earlier.checked";
 /** Precedes `.checked`, so that earlier releases also delete the record with the rest of the data. */
 const savedSuffix = "_saved";
-
-/**
- * Adds the marker file if the folder was last used by a release that did not record which stores
- * had been checked. Those releases let an application start while the backup target was down. The
- * marker ensures that the application can still do so after an upgrade.
- */
-export function noteEarlierRelease(folder: string, level: number): void {
-  if (level < firstRecordedLevel) addRecord(join(folder, earlierReleaseName));
-}
 
 export class CheckedStores {
   readonly #folder: string;
@@ -47,17 +27,11 @@ export class CheckedStores {
   }
 
   has(store: StoreId): boolean {
-    return existsSync(this.#pathOf(store)) || existsSync(join(this.#folder, earlierReleaseName));
+    return existsSync(this.#pathOf(store));
   }
 
   add(store: StoreId): void {
     addRecord(this.#pathOf(store));
-    if (!existsSync(this.#pathOf(store))) return;
-    try {
-      rmSync(join(this.#folder, earlierReleaseName), { force: true });
-    } catch {
-      // Ignore the error. The removal is retried at the next startup.
-    }
   }
 
   wasSaved(store: StoreId): boolean {

@@ -111,7 +111,7 @@ async function enterFolder(
     visit.state = signal.aborted ? "silent" : "free";
     return serving.kind === "unshared" ? "unshared" : null;
   }
-  visit.state = serving.hello.isStarting === true ? "replaying" : "silent";
+  visit.state = serving.hello.isStarting ? "replaying" : "silent";
   const welcome = await enter(serving, place, signal);
   if (welcome === null) {
     serving.frames.close();

@@ -42,11 +42,8 @@ type Hello = {
   /** Distinguishes processes in different containers, which can have the same PID. */
   readonly identity: string;
   readonly challenge: string;
-  /**
-   * Whether the node is still loading its snapshot and replaying its log. Not sent by release 0.4.0
-   * and earlier.
-   */
-  readonly isStarting?: boolean;
+  /** Whether the node is still loading its snapshot and replaying its log. */
+  readonly isStarting: boolean;
 };
 
 export type Place = {
@@ -64,11 +61,8 @@ const proofFile = ({ folder, node, needsProof }: Place, { challenge }: Hello): s
     ? join(folder, `${socketLockName(node)}.${challenge}`)
     : null;
 
-/**
- * The guest's `enter` message. Releases that only support feature level 3 or lower omit both
- * fields. The CLI always omits `opener`.
- */
-type Enter = { readonly supportedLevel?: number; readonly opener?: Opener | undefined };
+/** The guest's `enter` message. The CLI omits `opener`. */
+type Enter = { readonly supportedLevel: number; readonly opener?: Opener | undefined };
 
 /**
  * Performs the serving process's side of the handshake. Resolves with the guest's `enter` message,

@@ -262,7 +262,7 @@ export class SharedNode implements RunningNode {
       const serving = await findServingProcess(place, signal);
       if (serving.kind === "unshared" && isHeld) throw unsharedError(place);
       if (serving.kind !== "serving") return null;
-      this.#isNodeStarting = serving.hello.isStarting === true;
+      this.#isNodeStarting = serving.hello.isStarting;
       const welcome = await enter(serving, place, signal, this.#opener);
       return welcome && { ...welcome, kind: "guest", frames: serving.frames };
     } finally {
@@ -281,7 +281,7 @@ export class SharedNode implements RunningNode {
     if (this.#access !== null && this.#access.cluster !== role.access.cluster)
       throw folderLostError(data);
     if (role.kind === "guest") {
-      this.#lastTuning = role.tuning ?? this.#lastTuning;
+      this.#lastTuning = role.tuning;
       const inherits = this.#access === null && !hasNetworkSettings(this.#settings);
       // Inherit the serving process's network options. For example, a script may open the folder of
       // a cluster member. If the script later takes over the node, the node must keep running as

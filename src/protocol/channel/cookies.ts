@@ -3,9 +3,8 @@
  * nonce. It lets the responder stay stateless until the initiator returns the cookie, which proves
  * that its address is not spoofed.
  *
- * Every cookie ends with a fixed marker, which announces the Noise handshake. Without it, an
- * initiator of release 0.11.0 would fall back to a handshake without forward secrecy. The challenge's
- * MAC covers the cookie, so an attacker without the key cannot remove the marker.
+ * Every cookie ends with a fixed marker, which announces the Noise handshake. The marker must stay,
+ * because an initiator of the previous release rejects a challenge without it.
  */
 
 import { type Address, formatAddress } from "../../base/address.ts";

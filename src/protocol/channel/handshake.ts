@@ -13,7 +13,7 @@
  *    f4 unknown    u48 channel ID
  *
  * Bit 1 of the features announces the ticket of a named key (named-keys.ts). The role is then
- * "reader". The other bits are constants (`fixedFeatures`).
+ * "reader". The other bits are sent as zeros, and ignored.
  */
 
 import { bytesEqual, emptyBytes, encodeUtf8, toBinaryString } from "../../base/bytes.ts";
@@ -53,26 +53,7 @@ export const codes = {
   exchangeResponse: 0xfe,
 } as const;
 
-/**
- * The codes of an earlier handshake, which had no forward secrecy. They only serve to recognize a
- * process that is too old.
- */
-export const retiredCodes = { challenge: 0xf1, open: 0xf2, openNamed: 0xf8 } as const;
-
 export const namedKeyBit = 2;
-
-const featureBits = { streams: 1, keyTimes: 4, reExchange: 8, writeOrder: 16 } as const;
-
-/**
- * The features that each message announces. This release does not read them, but release 0.11.0 uses
- * a feature only if the other process has announced it.
- */
-export const fixedFeatures = {
-  hello: featureBits.streams,
-  respond: featureBits.streams | featureBits.reExchange | featureBits.writeOrder,
-  nodeConfirm: featureBits.streams,
-  clientConfirm: featureBits.streams | featureBits.keyTimes,
-} as const;
 
 /** The role that a handshake names if the initiator uses a named key. */
 export const roleOfNamedKeys: Role = "reader";
@@ -129,10 +110,9 @@ export function encodeHello(hello: {
   bytes.set(hello.nonce, handshakeAt + 1);
   const keys = hello.keys.slice(0, acceptedSecretsMax);
   for (const [at, { id }] of keys.entries()) writeU32(bytes, keyIdsAt + 4 * at, id);
-  bytes[helloFeaturesAt] = fixedFeatures.hello;
   const keyInfo = keys[0]?.keyInfo;
   if (keyInfo !== undefined) {
-    bytes[helloFeaturesAt]! |= namedKeyBit;
+    bytes[helloFeaturesAt] = namedKeyBit;
     bytes.set(ticketOf(keyInfo), helloTicketAt);
   }
   return bytes;

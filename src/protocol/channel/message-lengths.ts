@@ -1,6 +1,6 @@
 /** The lengths of the handshake's messages. Each message has a fixed length. */
 
-import { challengeBytes, codes, helloBytes, retiredCodes, unknownBytes } from "./handshake.ts";
+import { challengeBytes, codes, helloBytes, unknownBytes } from "./handshake.ts";
 import { confirmBytes, confirmNamedBytes, initiateBytes, respondBytes } from "./noise-handshake.ts";
 
 /**
@@ -12,7 +12,6 @@ export const handshakeBytesOf = (code: number): number | undefined => lengthsByC
 const lengthsByCode: ReadonlyMap<number, number> = new Map([
   [codes.hello, helloBytes],
   [codes.challenge, challengeBytes],
-  [retiredCodes.challenge, challengeBytes],
   [codes.initiate, initiateBytes],
   [codes.respond, respondBytes],
   [codes.confirm, confirmBytes],

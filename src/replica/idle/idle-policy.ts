@@ -14,7 +14,6 @@
  * and the wall-clock time.
  */
 import { addMs, distantPast, type Millis } from "../../base/ids.ts";
-import { timeLevel } from "../../machine/feature-level.ts";
 import type { step } from "../../raft/raft.ts";
 import type { RaftState } from "../../raft/state.ts";
 import type { Applier } from "../applier.ts";
@@ -28,7 +27,7 @@ const awakeMs = 2500;
 type IdlePolicyOptions = {
   readonly state: RaftState;
   readonly step: typeof step;
-  readonly applier: Pick<Applier, "applied" | "isSettled" | "level" | "machine">;
+  readonly applier: Pick<Applier, "applied" | "isSettled" | "machine">;
 };
 
 export class IdlePolicy {
@@ -74,9 +73,6 @@ export class IdlePolicy {
     const { role, settings, log } = state;
     if (settings.idles !== true || role.kind !== "leader") return false;
     if (!applier.isSettled || applier.applied < log.lastIndex) return false;
-    // Followers that run an earlier release would not extend their election timeout to match the
-    // slower heartbeats.
-    if (role.followers.size > 0 && applier.level < timeLevel) return false;
     return applier.machine.timer?.hasLeases?.() !== true;
   }
 

@@ -214,7 +214,6 @@ export class RepairingReplica {
       case "transfer-leadership":
       case "port-refused":
       case "flooded":
-      case "old-handshake":
       case "snapshot-before-stop":
       case "snapshot-needed":
       case "hand-over":

@@ -11,14 +11,7 @@
  * leader accepts only small coordination and upkeep writes, such as lock operations and deletes,
  * and a follower accepts no entries.
  */
-import {
-  addMs,
-  distantPast,
-  featureLevel,
-  type LogIndex,
-  type Millis,
-  type NodeId,
-} from "../../base/ids.ts";
+import { addMs, distantPast, type LogIndex, type Millis, type NodeId } from "../../base/ids.ts";
 import type { Slowdown } from "../../machine/slowdown.ts";
 import { quorumValue } from "../../raft/quorum.ts";
 import { isCaughtUp } from "../../raft/replication.ts";
@@ -65,12 +58,6 @@ export const backlogLimits = {
    */
   recentProgressElectionTimeouts: 3,
 } as const;
-
-/**
- * Minimum feature level at which a follower may ask the leader to throttle writes. Earlier releases
- * do not understand that request.
- */
-const requestLevel = featureLevel(3);
 
 const fullStep = backlogLimits.stepShares.length;
 
@@ -261,9 +248,9 @@ export class Backlog {
    * needs to know that the follower has not stalled.
    */
   drainRequest(): { readonly to: NodeId; readonly step: number } | null {
-    const { state, applier } = this.#options;
+    const { state } = this.#options;
     const work = this.#work;
-    if (work === null || state.now < this.#askAt || applier.level < requestLevel) return null;
+    if (work === null || state.now < this.#askAt) return null;
     const to = knownLeader(state);
     if (to === null || to === state.settings.me || !isRecentProgress(state, this.#workedAt))
       return null;

@@ -18,7 +18,6 @@ import { join } from "node:path";
 import { BackupTarget } from "../../../src/backup/target.ts";
 import { Client } from "../../../src/connection/client.ts";
 import { queryCluster } from "../../../src/connection/node-client.ts";
-import { noteEarlierRelease } from "../../../src/embedded/backup/checked-stores.ts";
 import { LagAlarm } from "../../../src/embedded/backup/node-backup.ts";
 import { Frames } from "../../../src/embedded/sharing/frames.ts";
 import { acceptCopiedData, type OpenOptions, open } from "../../../src/embedded.ts";
@@ -289,16 +288,11 @@ test("trial restores neither lock the application out nor hide its later writes 
   expect((await recovered.get("writes"))?.text()).toBe("1");
 });
 
-test("a folder from an earlier release opens while its backup target is down", async () => {
-  const { start, pathOf, backup } = application("updated");
+test("a store that was never checked does not open while its backup target is down", async () => {
+  const { start, backup } = application("updated");
   await writeAndEnd(start({ disk: "app", backup: undefined, restoreIfEmpty: false }));
   writeFileSync(backup, "not a folder");
   await expect(start({ disk: "app" })).rejects.toMatchObject({ code: "backup-target-failed" });
-  noteEarlierRelease(pathOf("app"), 4);
-  await expect(start({ disk: "app" })).rejects.toMatchObject({ code: "backup-target-failed" });
-  noteEarlierRelease(pathOf("app"), 3);
-  await writeAndEnd(start({ disk: "app" }));
-  expect(readdirSync(pathOf("app"))).not.toContain("backup.earlier.checked");
 });
 
 test("a new store without `restoreIfEmpty` leaves another store's backup untouched and logs an error", async () => {

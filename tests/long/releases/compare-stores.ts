@@ -7,13 +7,12 @@ import { prefixGrants } from "../../../src/operations/rights.ts";
 import type { StoreMachine } from "../../../src/store/machine.ts";
 import { unpackedMax } from "../../../src/store/queues/packed-entries.ts";
 import { snapshotBlocks } from "../../support/harness/snapshot-blocks.ts";
-import { usageModuleOf } from "../../support/random-logs/level-logs.ts";
 import { leaseIds, StoreCommands } from "../../support/random-logs/store-commands.ts";
 
 /** Loads the store from the source in `tree`. */
 export async function loadStoreBuild(tree: string) {
   const { storeDefinition } = await import(join(tree, "src/store/machine.ts"));
-  const { usedBytes } = await import(join(tree, `src/${usageModuleOf(tree)}.ts`));
+  const { usedBytes } = await import(join(tree, "src/store/space/usage.ts"));
   const { latestLevel } = await import(join(tree, "src/machine/feature-level.ts"));
   return { definition: storeDefinition({ sliceKeys: 7 }), usedBytes, latestLevel };
 }

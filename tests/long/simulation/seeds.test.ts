@@ -70,7 +70,6 @@ const regressionSeeds = [
   { seed: 880054, was: "the alarm of a search for members was set during a clock freeze" },
   { seed: 153300091, was: "below the floor, followers asked for levels with every heartbeat" },
   { seed: 153310005, was: "a leader that had removed itself named no member to its clients" },
-  { seed: 1136278197, was: "the check of timers expected a new server to lead an old quorum" },
   { seed: 70, was: "a vote went to a corrupted node ID, which never campaigns" },
   { seed: 201, was: "initial members that lost their data formed a second cluster" },
   {

@@ -84,7 +84,7 @@ export const encryptionMutants: readonly Mutant[] = [
   },
   {
     name: "cookie-does-not-announce-noise",
-    why: "A process of release 0.11.0 falls back to a handshake without forward secrecy.",
+    why: "An initiator rejects the challenge, so no channel opens.",
     file: "protocol/channel/cookies.ts",
     before: "    cookie.set(noiseMarker, markerAt);\n",
     after: "",

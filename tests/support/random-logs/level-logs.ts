@@ -1,5 +1,4 @@
 /** Chooses the logs of one feature level, and records them with a release's store. */
-import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { StoreLimits } from "../../../src/operations/command.ts";
 import { keyWorkload } from "./key-workload.ts";
@@ -9,17 +8,13 @@ import { oddQueueWorkload, workerWorkload } from "./queue-workloads.ts";
 import type { RecordedLog } from "./recorded-logs.ts";
 import { spaceScripts } from "./space-scripts.ts";
 
-/** Returns the module that exports `usedBytes`, which 0.12.0 has in another folder. */
-export const usageModuleOf = (tree: string): string =>
-  existsSync(join(tree, "src/store/space")) ? "store/space/usage" : "store/keys/quota";
-
 /** `tree` is the folder with the release's source. */
 export async function loadReleasedCode(
   tree: string,
 ): Promise<ReleasedCode & { latestLevel: number }> {
   const files = [
     "store/machine",
-    usageModuleOf(tree),
+    "store/space/usage",
     "operations/levels",
     "operations/encoding",
     "machine/feature-level",

@@ -260,7 +260,7 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
     faultRates,
     /** The highest feature level of the earlier release on which `oldServers` start. */
     oldLevel: featureLevel(
-      pick(seededRandom(seed + 2 ** 39 + 1), [1, 1, 2, 2, 3, 4, 5, 6, 7, 8, 9, 9]),
+      pick(seededRandom(seed + 2 ** 39 + 1), [1, 1, 2, 2, 3, 4, 5, 6, 7, 8, 9, 10]),
     ),
     oldServers: faultRates.upgrade === 0 ? [] : drawOldServers(seededRandom(seed + 2 ** 39)),
     /**

@@ -38,10 +38,7 @@ test.each([
     "0 of 3 nodes answered and 2 are needed (1, 2, 3 silent for 999 ms)",
   ],
   [[silent(1000)], "0 of 1 node answered and 1 is needed (1 silent for 1 s)"],
-  [
-    [{ kind: "other-secret" }, { kind: "other-secret", isTooOld: true }],
-    "0 of 2 nodes answered and 2 are needed (1 has another secret; 2 runs a release that is too old for this client)",
-  ],
+  [[{ kind: "other-secret" }], "0 of 1 node answered and 1 is needed (1 has another secret)"],
 ])("formats the reachability report for the nodes %j", (nodes, text) => {
   expect(formatNodeReports(nodesOf(nodes))).toBe(text);
 });

@@ -53,11 +53,6 @@ test.each([
   [{ kind: "silent", ms: 70 }, failed, {}],
   [{ kind: "refused" }, failed, { kind: "refused" }],
   [{ kind: "other-secret", keyName: "app" }, failed, { kind: "other-secret" }],
-  [
-    { kind: "denied", reason: "it runs a release that is too old for this client" },
-    failed,
-    { kind: "other-secret", isTooOld: true },
-  ],
   [{ kind: "denied", reason: "it is revoked" }, { kind: "unknown", denial: "revoked" }, {}],
 ])("a status query returns %j and closes its channel", async (expected, result, reachability) => {
   stub(denials, "explainDenial", (denial) => `it is ${denial}`);

@@ -35,7 +35,6 @@ test.each([
   ["onConnectionRefused", [node], { kind: "refused" }],
   ["onConnectionRefused", [], { kind: "refused" }],
   ["onDropped", ["wrong-key", node], { kind: "other-secret" }],
-  ["onDropped", ["old-release", node], { kind: "other-secret", isTooOld: true }],
   ["onDropped", ["replayed", node], { kind: "not-asked" }],
 ])("after %s is called with %j, the node is reported as %j", async (event, given, reachability) => {
   const { client, events } = await waitingClient();

@@ -62,7 +62,6 @@ test("the node knows whether a client is responsible for a backup", async () => 
 test.each([
   [{ supportedLevel: latestLevel }, "unknown", "current"],
   [{ supportedLevel: latestLevel - 1 }, "earlier", "earlier"],
-  [{}, "earlier", "earlier"],
   [null, "unknown", "current"],
 ])(
   "after a client sends %j, `releases` is %s while a second client stays silent, and %s once that client has left",

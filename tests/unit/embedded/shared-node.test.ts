@@ -123,11 +123,11 @@ test.each([
 ])(
   "a client with the options %j takes over the node with the options %j",
   async (settings, used, own) => {
-    const welcome = { access: withPort, settings: { listen: "a:1" }, tuning: { memoryBytes: 5 } };
+    const welcome = { access: withPort, settings: { listen: "a:1" }, tuning: { memoryBytes: 4 } };
     const guest = opener({ welcome, own }, { settings, awaitsRestore: true });
     await guest.node.start();
     guest.node.admitOpeners();
-    await guest.disconnect({ welcome: { access: withPort } });
+    await guest.disconnect({ welcome: { access: withPort, tuning: { memoryBytes: 5 } } });
     await guest.disconnect(free);
     const { task } = guest.threads[1];
     expect(task.settings).toEqual({ data: "/d", ...used });

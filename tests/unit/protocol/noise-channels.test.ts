@@ -6,12 +6,7 @@ import { describe, expect, test } from "bun:test";
 import { concat, encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { noDeadline } from "../../../src/base/ids.ts";
 import { ChannelCipher } from "../../../src/protocol/channel/cipher.ts";
-import {
-  codes,
-  decodeChallenge,
-  handshakeMessage,
-  retiredCodes,
-} from "../../../src/protocol/channel/handshake.ts";
+import { codes, decodeChallenge } from "../../../src/protocol/channel/handshake.ts";
 import { channelLimits } from "../../../src/protocol/channel/limits.ts";
 import { writeRespond } from "../../../src/protocol/channel/noise-handshake.ts";
 import { ephemeralKeyOf } from "../../../src/protocol/channel/x25519.ts";
@@ -86,23 +81,13 @@ describe("someone who records a session and later obtains the secret", () => {
   });
 });
 
-describe("a process without the Noise handshake gets no channel, and is reported as too old,", () => {
-  test.each([codes.challenge, retiredCodes.challenge])("if it sends challenge %d", (code) => {
-    const { wire, one, two, beat } = twoServers();
-    beat(1, ({ bytes }) => {
-      if (bytes[3] !== codes.challenge) return false;
-      bytes[3] = code;
-      decodeChallenge(bytes).cookie.fill(0);
-      return false;
-    });
-    expect([one.dropped, two.received, wire.recorded.length]).toEqual([["old-release"], [], 2]);
+test("a challenge whose cookie lacks the marker opens no channel", () => {
+  const { wire, one, two, beat } = twoServers();
+  beat(1, ({ bytes }) => {
+    if (bytes[3] === codes.challenge) decodeChallenge(bytes).cookie.fill(0);
+    return false;
   });
-
-  test.each([retiredCodes.open, retiredCodes.openNamed])("if it opens with message %d", (code) => {
-    const { wire, one } = twoServers();
-    one.receive({ from: addressOf(9), bytes: handshakeMessage(code, 71) });
-    expect([one.dropped, wire.sent]).toEqual([["old-release"], []]);
-  });
+  expect([one.dropped, two.received, wire.recorded.length]).toEqual([["old-release"], [], 2]);
 });
 
 describe("a message that is larger than a datagram", () => {

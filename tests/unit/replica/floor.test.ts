@@ -18,6 +18,7 @@ import { SimCluster } from "../../../src/simulator/cluster.ts";
 import type { DropRule } from "../../../src/simulator/network.ts";
 
 const all = [1, 2, 3];
+const allAtPreviousLevel = all.map(() => previousReleaseLevel);
 const put = (key: string, bytes = 1) => putOperation(key, new Uint8Array(bytes));
 const dropsLevels: DropRule = (_, kind) => kind === "level-exchange";
 
@@ -103,7 +104,7 @@ test.each([1, 4, 7])("a majority serves a cluster of level %d while a member is 
   expect(findDueUpgrade([1, 2].map((id) => cluster.status(id)))).toBeNull();
 
   cluster.install(latestLevel, [3]);
-  expect(cluster.levels()).toEqual([10, 10, 10]);
+  expect(cluster.levels()).toEqual(allAtPreviousLevel);
 });
 
 describe("the raise to the floor is not refused", () => {
@@ -113,7 +114,7 @@ describe("the raise to the floor is not refused", () => {
     for (const id of all)
       cluster.server(id).capacity = { memoryBytes: 40_000, diskBytes: 40_000, historyBytes: 1e6 };
     cluster.install(latestLevel, all);
-    expect(cluster.levels()).toEqual([10, 10, 10]);
+    expect(cluster.levels()).toEqual(allAtPreviousLevel);
     const writes = [put("more"), { kind: "delete", key: "large" }, put("more")];
     expect(writes.map((write) => cluster.call(write))).toEqual([
       "store-full",
@@ -130,28 +131,34 @@ describe("the raise to the floor is not refused", () => {
     expect([cluster.call(getOperation(key)), ...cluster.levels()]).toEqual(["found", 8, 8, 8]);
     cluster.call({ kind: "delete", key });
     cluster.advance(3000);
-    expect(cluster.levels()).toEqual([10, 10, 10]);
+    expect(cluster.levels()).toEqual(allAtPreviousLevel);
   });
 });
 
-test.each([4, 9, 10])("a cluster of level %d can be rolled back until it is upgraded", (level) => {
-  const cluster = new OldCluster(level);
-  const dueUpgrade = () => findDueUpgrade(all.map((id) => cluster.status(id)));
-  cluster.install(latestLevel, all);
-  for (const id of all) cluster.makeLeader(id);
-  expect(dueUpgrade()).toBe(
-    `the cluster is still at feature level ${previousReleaseLevel} of ${latestLevel}`,
-  );
+test.each([4, 9, previousReleaseLevel])(
+  "a cluster of level %d can be rolled back until it is upgraded",
+  (level) => {
+    const cluster = new OldCluster(level);
+    const dueUpgrade = () => findDueUpgrade(all.map((id) => cluster.status(id)));
+    cluster.install(latestLevel, all);
+    for (const id of all) cluster.makeLeader(id);
+    expect(dueUpgrade()).toBe(
+      `the cluster is still at feature level ${previousReleaseLevel} of ${latestLevel}`,
+    );
 
-  cluster.install(previousReleaseLevel, [1]);
-  expect(dueUpgrade()).toBeNull();
-  cluster.install(previousReleaseLevel, [2, 3]);
-  expect([cluster.call(put("new")), ...cluster.levels()]).toEqual(["written", 10, 10, 10]);
+    cluster.install(previousReleaseLevel, [1]);
+    expect(dueUpgrade()).toBeNull();
+    cluster.install(previousReleaseLevel, [2, 3]);
+    expect([cluster.call(put("new")), ...cluster.levels()]).toEqual([
+      "written",
+      ...allAtPreviousLevel,
+    ]);
 
-  cluster.install(latestLevel, all);
-  cluster.upgrade();
-  expect([dueUpgrade(), ...cluster.levels()]).toEqual([null, ...all.map(() => latestLevel)]);
-});
+    cluster.install(latestLevel, all);
+    cluster.upgrade();
+    expect([dueUpgrade(), ...cluster.levels()]).toEqual([null, ...all.map(() => latestLevel)]);
+  },
+);
 
 test("an uncommitted end of the log is applied at its old level, also by a member that returns late", () => {
   const cluster = new OldCluster(2);
@@ -169,7 +176,7 @@ test("an uncommitted end of the log is applied at its old level, also by a membe
   cluster.install(latestLevel, [3]);
   const leases = all.map((id) => cluster.server(id).replica!.machine.store.keys.get("tail")?.lease);
   expect(leases).toEqual([lastIndex, lastIndex, lastIndex]);
-  expect(cluster.levels()).toEqual([10, 10, 10]);
+  expect(cluster.levels()).toEqual(allAtPreviousLevel);
 });
 
 test("a new leader is not ready, and answers no call, until it has the floor and a store ID", () => {
@@ -193,33 +200,14 @@ test("a new leader is not ready, and answers no call, until it has the floor and
   expect(idsAtAnswers.has(noStore)).toBe(false);
 });
 
-describe("a new server beside servers below the floor", () => {
-  test("hands the leadership back to their majority", () => {
-    const cluster = new OldCluster(7);
-    cluster.install(latestLevel, [2]);
-    cluster.makeLeader(2);
-    expect(cluster.leader).not.toBe(2);
-    expect([cluster.call(put("new")), ...cluster.levels()]).toEqual(["written", 7, 7, 7]);
-  });
-
-  test("does not count a member that has confirmed the floor and then died", () => {
-    const cluster = new OldCluster(7);
-    cluster.install(floorLevel, [3]);
-    cluster.install(latestLevel, [2]);
-    cluster.server(3).kill();
-    cluster.advance(5000);
-    cluster.makeLeader(2);
-    expect([cluster.call(put("new")), ...cluster.levels([1, 2])]).toEqual(["written", 7, 7]);
-  });
-
-  test("keeps a majority working, although only its own log can win the election", () => {
-    const cluster = new OldCluster(7);
-    cluster.install(latestLevel, [2]);
-    cluster.server(3).kill();
-    expect(cluster.call(put("missed"))).toBe("written");
-    cluster.server(1).kill();
-    cluster.server(3).start();
-    expect(cluster.call(getOperation("missed"))).toBe("found");
-    expect([cluster.leader, ...cluster.levels([2, 3])]).toEqual([3, 7, 7]);
-  });
+test("a new leader waits for a majority that supports the floor, and does not count a dead member", () => {
+  const cluster = new OldCluster(7);
+  cluster.install(floorLevel, [3]);
+  cluster.install(latestLevel, [2]);
+  cluster.server(3).kill();
+  cluster.advance(5000);
+  cluster.makeLeader(2);
+  expect([cluster.call(put("new")), ...cluster.levels([1, 2])]).toEqual([null, 7, 7]);
+  cluster.install(latestLevel, [1]);
+  expect([cluster.call(put("new")), ...cluster.levels([1, 2])]).toEqual(["written", 8, 8]);
 });

@@ -31,17 +31,3 @@ test("a restarted node reports an older one, and still forms a majority with it"
     expect.stringMatching(/^n1 .* n3: its release is older than 0.13.0/),
   ]);
 });
-
-test("an old client's handshakes are reported once a minute, and do not hide a member's", () => {
-  const { cluster, warningsOf } = start(latestLevel);
-  const client = { host: "10.0.0.9", port: 5000 };
-  for (const address of [client, client, cluster.addressOf(2), client]) {
-    cluster.server(1).push({ kind: "old-handshake", address });
-    cluster.clock.advance(25_000);
-  }
-  expect(warningsOf(1).map((text) => /talk to (.*) at /.exec(text)[1])).toEqual([
-    "the node or client",
-    "n2",
-    "the node or client",
-  ]);
-});

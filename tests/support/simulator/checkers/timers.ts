@@ -13,7 +13,6 @@ import { formatAddress } from "../../../../src/base/address.ts";
 import { must } from "../../../../src/base/assert.ts";
 import { encodeUtf8 } from "../../../../src/base/bytes.ts";
 import type { Random } from "../../../../src/base/random.ts";
-import { floorLevel, previousReleaseLevel } from "../../../../src/machine/feature-level.ts";
 import {
   type KeyExpiry,
   noLease,
@@ -75,14 +74,7 @@ export class TimerChecker {
   run(): void {
     const first = this.#leader();
     const { voters } = this.#stateOf(first).membership.current;
-    // Below the floor, a recent release hands the leadership back to a quorum that is too old.
-    const isBelowFloor = must(first.replica, "the leader runs").applier.level < floorLevel;
-    const others = this.#healed.servers.filter(
-      (one) =>
-        one !== first &&
-        voters.includes(one.id) &&
-        !(isBelowFloor && one.supportedLevel >= previousReleaseLevel),
-    );
+    const others = this.#healed.servers.filter((one) => one !== first && voters.includes(one.id));
     // Make space in case the store has a small quota.
     this.#send({ kind: "delete-range", prefix: "", from: "", to: "" });
     if (others.length === 0) return this.#check("timers-after-restart", () => this.#restart(first));

@@ -115,6 +115,7 @@ export class FaultInjector {
       if (server.replica === replica) this.#world.kill(server);
     this.disks.stop();
     this.#membership.stop();
+    this.#upgrader.finish();
   }
 
   #schedule(kind: ScheduledFaultKind, rate: number, random: Random): void {

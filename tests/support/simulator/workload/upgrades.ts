@@ -7,7 +7,11 @@
 import type { Address } from "../../../../src/base/address.ts";
 import type { FeatureLevel } from "../../../../src/base/ids.ts";
 import type { Random } from "../../../../src/base/random.ts";
-import { latestLevel, previousReleaseLevel } from "../../../../src/machine/feature-level.ts";
+import {
+  floorLevel,
+  latestLevel,
+  previousReleaseLevel,
+} from "../../../../src/machine/feature-level.ts";
 import { adminRequestSchema } from "../../../../src/protocol/admin-messages.ts";
 import { openSocket } from "../../../../src/simulator/client.ts";
 import { pick } from "../../../../src/simulator/distributions.ts";
@@ -47,6 +51,21 @@ export class Upgrader {
     else if (drawn < 6) for (const server of old) this.#replaceRelease(server, latestLevel);
     else if (drawn < 15 && old.length > 0) this.#replaceRelease(pick(random, old), latestLevel);
     else this.#requestUpgrade(attempts);
+  }
+
+  /**
+   * Completes an upgrade that has begun below the floor, because a leader of a recent release serves
+   * no client until a quorum supports the floor. The upgraded servers are left stopped.
+   */
+  finish(): void {
+    const world = this.#world;
+    const hasBegun = world.servers.some((one) => one.supportedLevel >= previousReleaseLevel);
+    if (!hasBegun || world.safety.levels.level >= floorLevel) return;
+    for (const server of world.servers) {
+      if (server.supportedLevel >= floorLevel || world.isLostPermanently(server.id)) continue;
+      world.kill(server);
+      server.changeRelease(latestLevel);
+    }
   }
 
   #replaceRelease(server: SimServer, level: FeatureLevel): void {

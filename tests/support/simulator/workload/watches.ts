@@ -6,7 +6,7 @@
  * A consumer stops at random changes, even in the middle of a transaction, and resumes from its
  * cursor in the same process or a new one. A mirror lists its keys and then watches them, and must
  * match the store at every revision. Some watches take joined messages whole, as subscribers do, and
- * the others ask for them as the previous release does.
+ * the others ask for them one by one, as plain watches do.
  */
 
 import { must } from "../../../../src/base/assert.ts";
