@@ -15,6 +15,7 @@ import {
 } from "../../../src/client/status/cluster-status.ts";
 import { parseNodeStatus, parseStoreStatus } from "../../../src/client/status/node-status.ts";
 import { queryCluster } from "../../../src/connection/node-client.ts";
+import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { fullStatus } from "../../../src/protocol/status.ts";
 
@@ -319,7 +320,7 @@ node   address         pid   role      term  commit  applied  last  revision  re
 node1  127.0.0.1:7101  4711  leader    7     42      41       45    38        0.1.0    1
 node2  127.0.0.1:7102  4712  follower  7     42      41       45    38        0.1.0    1
 node3  127.0.0.1:7103  4713  silent for 500 ms
-The feature level is 1. Level 11 is held back: nodes 1 and 2 run release 0.1.0; node 3 does not respond.`,
+The feature level is 1. Level ${latestLevel} is held back: nodes 1 and 2 run release 0.1.0; node 3 does not respond.`,
   );
 });
 

@@ -107,7 +107,7 @@ describe("a new cluster", () => {
 
   test("starts at the highest level that all its members support", () => {
     expect(levelsOf([]).levels()).toEqual([latestLevel, latestLevel, latestLevel]);
-    expect(levelsOf([3]).levels()).toEqual([10, 10, 10]);
+    expect(levelsOf([3]).levels()).toEqual(Array(3).fill(previousReleaseLevel));
   });
 
   test("stays at its level after its last old member is upgraded, no matter which server is the leader [slow]", () => {
@@ -120,7 +120,7 @@ describe("a new cluster", () => {
       simulated.leaders()[0]!.push({ kind: "transfer-leadership", target });
     }
     simulated.clock.advance(5000);
-    expect(levels()).toEqual([10, 10, 10]);
+    expect(levels()).toEqual(Array(3).fill(previousReleaseLevel));
   });
 
   test("of one server has its level even if that server is killed as soon as it leads", () => {

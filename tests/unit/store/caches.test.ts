@@ -6,7 +6,7 @@
 import { describe, expect, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { seededRandom } from "../../../src/base/random.ts";
-import { latestLevel } from "../../../src/machine/feature-level.ts";
+import { latestLevel, previousReleaseLevel } from "../../../src/machine/feature-level.ts";
 import { quotaWarningShare } from "../../../src/machine/quota.ts";
 import { childSchema } from "../../../src/operations/access-commands.ts";
 import { cachePrefixOf } from "../../../src/operations/cache-keys.ts";
@@ -774,7 +774,7 @@ test("a recovery does not turn existing keys into entries", () => {
     levelAfter([{ ...position, kind: "level", body: 9 }, written(entry("a"))]),
     levelAfter([written("a")], old.store),
     levelAfter([written(entry("a"))], current.store),
-  ]).toEqual([10, 8, 9, 8, latestLevel]);
+  ]).toEqual([previousReleaseLevel, 8, 9, 8, latestLevel]);
 });
 
 describe("what operators see", () => {
