@@ -26,6 +26,7 @@ import {
 import { type ClientWays, SharedNode } from "./embedded/sharing/shared-node.ts";
 import { ClientNetwork } from "./embedded/thread-network.ts";
 import { Boat, BoatError } from "./index.ts";
+import { checkFields } from "./internal.ts";
 import type { EmbeddedNode } from "./library/embedded-node.ts";
 import { isExportedPipe } from "./platform/input-file.ts";
 import { systemClock } from "./platform/system.ts";
@@ -231,7 +232,7 @@ export async function acceptCopiedData(
   options: Pick<OpenOptions, "data" | "id">,
 ): Promise<boolean> {
   const call = "acceptCopiedData";
-  Boat.checkFields(options, ["data", "id"], call, "the options");
+  checkFields(options, ["data", "id"], call, "the options");
   const settings = toSettings(options, call);
   const { thread, result } = await NodeThread.start({ call, settings }, {});
   await thread.stop();

@@ -11,6 +11,7 @@ import { parseDuration } from "./base/duration.ts";
 import { addMs, type Millis, maxRevision, noRevision, type Revision } from "./base/ids.ts";
 import type { Random } from "./base/random.ts";
 import type { Client, ClientMachine, ClientTarget } from "./connection/client.ts";
+import { checkFields, keysOfSecret } from "./internal.ts";
 import { Boat } from "./library/boat.ts";
 import { BoatError } from "./library/errors.ts";
 import type { ConnectOptions } from "./library/target.ts";
@@ -45,7 +46,7 @@ export type Duration = number | `${number}${string}`;
 
 /** Starts a simulated cluster and waits until it has elected a leader. */
 export async function testCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
-  Boat.checkFields(options, ["nodes", "seed"], "testCluster");
+  checkFields(options, ["nodes", "seed"], "testCluster");
   const cluster = new TestCluster(options);
   await cluster.leader();
   return cluster;
@@ -105,8 +106,8 @@ export class TestCluster {
   async connect(
     options: Pick<ConnectOptions, "timeoutMs" | "secret" | "cacheMemoryBytes"> = {},
   ): Promise<Boat> {
-    Boat.checkFields(options, ["timeoutMs", "secret", "cacheMemoryBytes"], "connect");
-    const keys = options.secret === undefined ? wellKnownKeys : Boat.keysOfSecret(options.secret);
+    checkFields(options, ["timeoutMs", "secret", "cacheMemoryBytes"], "connect");
+    const keys = options.secret === undefined ? wellKnownKeys : keysOfSecret(options.secret);
     if (keys !== wellKnownKeys && keys.of("named").length === 0)
       throw new BoatError("a test cluster has no role keys: pass a key from `createKey`", {
         code: "bad-secret",

@@ -27,6 +27,7 @@ const layers = [
   "connection",
   "backup",
   "library",
+  "internal.ts",
   "index.ts",
   "adapters",
   "testing.ts",

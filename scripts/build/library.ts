@@ -2,7 +2,8 @@
  * `bun run build library`: builds the npm package.
  *
  * Code that defines classes is emitted only once, as CommonJS, and the ES modules re-export it.
- * This way `import` and `require` return the same classes and the same types.
+ * This way `import` and `require` return the same classes and the same types. The entry points
+ * "rusty-boat" and "rusty-boat/internal" export different parts of one module, `coreModule`.
  *
  * The code for Node.js is not minified, so that stack traces and debuggers show real names and
  * lines.
@@ -72,6 +73,15 @@ const bundled = [
   "msgpackr",
 ];
 
+/** The module with the code of `corePaths`. Its source exists only in memory. */
+const coreModule = "core";
+const corePaths: readonly string[] = ["index", "internal"];
+const coreSource = {
+  [join(root, "src", `${coreModule}.ts`)]: corePaths
+    .map((path) => `export * from "./${path}.ts";\n`)
+    .join(""),
+};
+
 /** The condition that selects the Node.js, Deno and Bun modules in package.json's `imports`. */
 const conditions = ["rusty-boat-package"];
 
@@ -136,6 +146,10 @@ const sharesIndex: BunPlugin = {
       path: "rusty-boat",
       external: true,
     }));
+    build.onResolve({ filter: /\.\/internal\.ts$/ }, () => ({
+      path: "rusty-boat/internal",
+      external: true,
+    }));
   },
 };
 
@@ -153,10 +167,12 @@ try {
   write(workerFiles.node, workerLoader);
   write(backupModule, await bundleLazyModule("embedded/backup/node-backup"));
   write(ageModule, await bundleLazyModule("backup/encryption/age"));
-  for (const path of Object.values(entryPoints)) await writeEntryPoint(path);
+  await writeCore();
+  for (const path of Object.values(entryPoints)) if (path !== "index") await writeEntryPoint(path);
   write("launcher.js", await bundle("launcher", { target: "node" }));
   const plugins = [browserRuntime()];
-  write("browser.js", await bundle("index", { target: "browser", minify: true, plugins }));
+  const forBrowser = { target: "browser", minify: true, plugins, files: coreSource } as const;
+  write("browser.js", await bundle(coreModule, forBrowser));
   if (hasCompiler) writeTypes();
   replaceLibrary();
 } finally {
@@ -230,34 +246,63 @@ function workerLiteral(): string {
   return `\`${named.replaceAll(/[\\`]|\$(?=\{)/g, "\\$&")}\``;
 }
 
-async function writeEntryPoint(path: string): Promise<void> {
-  const isAdapter = path.startsWith("adapters/");
-  const options: Partial<BuildConfig> = {
+function nodeOptions(options: Partial<BuildConfig>): Partial<BuildConfig> {
+  return {
     target: "node",
-    plugins: path === "index" ? [] : [sharesIndex],
     conditions,
     external: [`*/${workerModule}`, `*/${backupModule}`, ...Object.keys(adapted)],
     define: { workerFiles: JSON.stringify(workerFiles) },
+    ...options,
   };
+}
+
+async function bundleCommonJs(path: string, options: Partial<BuildConfig>): Promise<string> {
   const banner = `"use strict";${runtimeCheck}${path === "embedded" ? folderOfModule : ""}`;
-  const commonJs = toAscii(withBuiltins(await bundle(path, { ...options, format: "cjs", banner })));
-  if (path !== "index") checkSharedNames(path, commonJs);
+  return toAscii(withBuiltins(await bundle(path, { ...options, format: "cjs", banner })));
+}
+
+async function writeCore(): Promise<void> {
+  write(`${coreModule}.cjs`, await bundleCommonJs(coreModule, nodeOptions({ files: coreSource })));
+  const transpiler = new Bun.Transpiler({ loader: "ts" });
+  for (const path of corePaths) {
+    const names = transpiler.scan(readFileSync(join(root, "src", `${path}.ts`), "utf8")).exports;
+    writeExports(path, { names, from: `${coreModule}.cjs`, list: `${path}.cjs` });
+  }
+}
+
+async function writeEntryPoint(path: string): Promise<void> {
+  const options = nodeOptions({ plugins: [sharesIndex] });
+  const commonJs = await bundleCommonJs(path, options);
+  checkSharedNames(path, commonJs);
   write(`${path}.cjs`, commonJs);
-  if (isAdapter) {
+  if (path.startsWith("adapters/")) {
     // Adapters are small and most of them also run in browsers, so they get real ES module builds.
     write(`${path}.js`, await bundle(path, options));
     return;
   }
   const names = Object.keys(load(join(folder, `${path}.cjs`)));
-  const list = names.join(", ");
   // Node.js looks for this pattern to detect the named exports of a CommonJS module.
-  write(`${path}.cjs`, `${commonJs}0 && (module.exports = { ${list} });\n`);
-  // That detection scans the whole file, which takes longer than loading it. The ES module therefore
-  // imports a short file that only lists the exports.
-  const base = posix.basename(path);
+  write(`${path}.cjs`, `${commonJs}0 && (module.exports = { ${names.join(", ")} });\n`);
+  writeExports(path, { names, from: `${path}.cjs`, list: `${path}.exports.cjs` });
+}
+
+/**
+ * Writes an entry point's ES module. To detect the exports of a CommonJS module, Node.js scans the
+ * whole file, which takes longer than loading it. The ES module therefore imports the short file
+ * `list`, which only lists the exports.
+ */
+function writeExports(
+  path: string,
+  {
+    names,
+    from,
+    list,
+  }: { readonly names: readonly string[]; readonly from: string; readonly list: string },
+): void {
   const assignments = names.map((name) => `exports.${name} = library.${name};\n`).join("");
-  write(`${path}.exports.cjs`, `const library = require("./${base}.cjs");\n${assignments}`);
-  write(`${path}.js`, `export { ${list} } from "./${base}.exports.cjs";\n`);
+  const mark = 'Object.defineProperty(exports, "__esModule", { value: true });';
+  write(list, `${mark}\nconst library = require("./${from}");\n${assignments}`);
+  write(`${path}.js`, `export { ${names.join(", ")} } from "./${list}";\n`);
 }
 
 /**
@@ -291,6 +336,11 @@ function writeManifest(): void {
     ...{ name, version, description, license, type: "module", sideEffects: false },
     exports: {
       ...Object.fromEntries(entries.map(([entry, path]) => [entry, conditionsOf(path)])),
+      "./internal": {
+        browser: { module: "./browser.js", import: "./browser.js" },
+        require: "./internal.cjs",
+        default: "./internal.js",
+      },
       "./package.json": "./package.json",
     },
     // These fields support TypeScript's `node10` module resolution, which ignores `exports`.

@@ -1,6 +1,8 @@
 /** Moves the jobs and schedules of a BullMQ queue to rusty-boat. BullMQ itself is not imported. */
+
 import { toSafeMessage } from "../base/safe-message.ts";
-import { Boat, BoatError, type Overlap, type Queue } from "../index.ts";
+import { BoatError, type Overlap, type Queue } from "../index.ts";
+import { checkMissingValues } from "../internal.ts";
 import { formatLimits, planLimits } from "./bullmq/limits.ts";
 import { Move } from "./bullmq/move.ts";
 import { Notes } from "./bullmq/notes.ts";
@@ -194,7 +196,7 @@ const optionTypes: Readonly<Record<string, string>> = {
 function checkMoveOptions(options: MoveOptions): void {
   if (typeof options !== "object" || options === null)
     throw moveError("the options must be an object");
-  Boat.checkMissingValues(options, Object.keys(optionTypes), "moveQueue");
+  checkMissingValues(options, Object.keys(optionTypes), "moveQueue");
   for (const [name, value] of Object.entries(options)) {
     if (!Object.hasOwn(optionTypes, name))
       throw moveError(

@@ -14,7 +14,6 @@ import type { Boat } from "../library/boat.ts";
 import type { CallOptions } from "../library/calls.ts";
 import type { Entry } from "../library/entry.ts";
 import { BoatError } from "../library/errors.ts";
-import type { Host } from "../library/host/host.ts";
 import type {
   Transaction,
   TxnCondition,
@@ -54,7 +53,6 @@ export class Counters {
   readonly #prefix: string;
   readonly #options: CallOptions;
   readonly #time: StoreTime;
-  readonly #host: Host;
   #hasWarned = false;
 
   /** `adapter` is the class that error messages name. */
@@ -74,7 +72,6 @@ export class Counters {
     this.#prefix = scope.prefix + prefix;
     this.#options = timeoutMs === undefined ? {} : { timeoutMs };
     this.#time = new StoreTime(this.#root, this.#options);
-    this.#host = boat.host();
   }
 
   /**
@@ -117,25 +114,28 @@ export class Counters {
    * hits are refused. Also returns the block, if there is one.
    */
   hitOrBlock(window: Window, block: Block): Promise<[Hit, Count | null]> {
-    return this.#host.longWrites.track(this.#adapter, this.#hitOrBlock(window, block));
+    return this.#root.run(this.#adapter, {}, (root) => this.#hitOrBlock(root, window, block));
   }
 
-  async #hitOrBlock(window: Window, block: Block): Promise<[Hit, Count | null]> {
+  async #hitOrBlock(root: Boat, window: Window, block: Block): Promise<[Hit, Count | null]> {
     const key = this.#keysOf(window.name).window;
     const keys = this.#keysOf(block.name);
     const isOpen = isBelow(key, window.limit);
     const readBlock: TxnStep[] = [{ get: keys.lasting }, { get: keys.window }];
-    const { succeeded, results } = await this.#sendForCount({
-      if: [isOpen, { key: keys.lasting, exists: false }, { key: keys.window, exists: false }],
-      do: addSteps(key, 1, window.ttlMs),
-      else: [{ get: key }, ...readBlock],
-    });
+    const { succeeded, results } = await this.#sendForCount(
+      {
+        if: [isOpen, { key: keys.lasting, exists: false }, { key: keys.window, exists: false }],
+        do: addSteps(key, 1, window.ttlMs),
+        else: [{ get: key }, ...readBlock],
+      },
+      root,
+    );
     const count = await this.#countOf(results[succeeded ? 1 : 0], window.ttlMs);
     if (succeeded) return [{ isCounted: true, count }, null];
     let [lasting, evictable] = results.slice(-2);
     if (lasting === null && evictable === null) {
       // The window is open again if another refused hit has started the block in the meantime.
-      const started = await this.#storeBlock(keys, block.ttlMs, (start) => ({
+      const started = await this.#storeBlock(root, { keys, ttlMs: block.ttlMs }, (start) => ({
         if: [isOpen],
         do: readBlock,
         else: [{ delete: key }, start(0), ...readBlock],
@@ -143,7 +143,7 @@ export class Counters {
       [lasting, evictable] = started.results.slice(-2);
     } else if (lasting === null) {
       // The store evicts the window key that was written longest ago.
-      await this.#addIfPresent(keys.window, 0);
+      await this.#addIfPresent(keys.window, 0, root);
     }
     return [{ isCounted: false, count }, await this.#countOf(lasting ?? evictable, block.ttlMs)];
   }
@@ -166,10 +166,11 @@ export class Counters {
       do: [{ delete: keys.window }, { delete: keys.lasting }, step],
     });
     const key = ttlMs === Infinity ? keys.lasting : keys.window;
-    if (isBlock) {
-      const storing = this.#storeBlock(keys, ttlMs, (start) => replace(start(value)));
-      await this.#host.longWrites.track(this.#adapter, storing);
-    } else await this.#send(replace(increment(key, value, ttlMs)));
+    if (isBlock)
+      await this.#root.run(this.#adapter, {}, (root) =>
+        this.#storeBlock(root, { keys, ttlMs }, (start) => replace(start(value))),
+      );
+    else await this.#send(replace(increment(key, value, ttlMs)));
     return { value, resetMs: ttlMs };
   }
 
@@ -192,12 +193,15 @@ export class Counters {
 
   /** Sends a transaction that starts a block. `start` returns the step that creates the block's key. */
   async #storeBlock(
-    { lasting, window }: Keys,
-    ttlMs: number,
+    root: Boat,
+    { keys: { lasting, window }, ttlMs }: { readonly keys: Keys; readonly ttlMs: number },
     transactionWith: (start: (value: number) => TxnStep) => Transaction,
   ): Promise<TxnResult> {
     try {
-      return await this.#send(transactionWith((value) => increment(lasting, value, ttlMs)));
+      return await this.#send(
+        transactionWith((value) => increment(lasting, value, ttlMs)),
+        root,
+      );
     } catch (error) {
       if (!(error instanceof BoatError) || error.code !== "store-full") throw error;
       const text = `${this.#adapter}: new blocks do not fit, so a flood can evict them like windows: ${error.message}`;
@@ -206,12 +210,13 @@ export class Counters {
       // Only a window key with a TTL is accepted in a full quota.
       return await this.#send(
         transactionWith((value) => increment(window, value, clampTtl(ttlMs))),
+        root,
       );
     }
   }
 
-  async #addIfPresent(key: string, by: number): Promise<void> {
-    await this.#send({ if: [{ key, exists: true }], do: [{ increment: key, by }] });
+  async #addIfPresent(key: string, by: number, root: Boat = this.#root): Promise<void> {
+    await this.#send({ if: [{ key, exists: true }], do: [{ increment: key, by }] }, root);
   }
 
   #keysOf(name: string): Keys {
@@ -234,13 +239,13 @@ export class Counters {
     return { value: Number(entry.text()), resetMs: Math.max(1, resetMs) };
   }
 
-  #sendForCount(transaction: Transaction): Promise<TxnResult> {
+  #sendForCount(transaction: Transaction, root: Boat = this.#root): Promise<TxnResult> {
     this.#time.prepare();
-    return this.#send(transaction);
+    return this.#send(transaction, root);
   }
 
-  #send(transaction: Transaction): Promise<TxnResult> {
-    return this.#root.txn(transaction, this.#options);
+  #send(transaction: Transaction, root: Boat = this.#root): Promise<TxnResult> {
+    return root.txn(transaction, this.#options);
   }
 }
 

@@ -1,6 +1,8 @@
 /** Store for express-rate-limit. Each client of the application has one counter (counters.ts). */
+
 import { createHash } from "node:crypto";
-import { Boat } from "../library/boat.ts";
+import { isWidePrefix } from "../internal.ts";
+import type { Boat } from "../library/boat.ts";
 import { BoatError } from "../library/errors.ts";
 import { type ForwardedErrorCode, warn } from "../library/warnings.ts";
 import { type Count, Counters } from "./counters.ts";
@@ -38,7 +40,7 @@ export class RateLimitStore {
     checkRedisOptions("RateLimitStore", options, refusals);
     const { prefix: given = "rl:", timeoutMs } = options;
     // Otherwise, client 21 of `api` would share the counter of client 1 of `api2`.
-    const prefix = typeof given === "string" && Boat.isWidePrefix(given) ? `${given}:` : given;
+    const prefix = typeof given === "string" && isWidePrefix(given) ? `${given}:` : given;
     this.#counters = new Counters("RateLimitStore", boat, { prefix, timeoutMs });
     this.#fixedPrefix = boat.scope().prefix + prefix;
     this.#hasOwnPrefix = options.prefix !== undefined;

@@ -11,7 +11,7 @@ export type KeyStorage = {
   put(key: string, value: string, options: { readonly ttlMs?: number }): Promise<boolean>;
   delete(key: string): Promise<boolean>;
   clearPrefix(prefix: string): Promise<void>;
-  entries(): Pick<PublicCalls, "list" | "pages" | "txn" | "watch">;
+  entries(): PublicCalls;
 };
 
 /** @internal */

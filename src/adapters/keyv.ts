@@ -7,8 +7,10 @@
  * the keys, so existing values would be lost, and two Keyv instances that share a store would
  * overwrite each other's values.
  */
-import { Boat } from "../library/boat.ts";
+import { checkWidePrefix } from "../internal.ts";
+import type { Boat } from "../library/boat.ts";
 import { BoatError } from "../library/errors.ts";
+import type { KeyCalls } from "../library/key-calls.ts";
 import { type ForwardedErrorCode, warn } from "../library/warnings.ts";
 import { type KeyStorage, keyStorageOf, storedTtlMs } from "./key-storage.ts";
 import { deleteAll, pagesOf } from "./keyv/batches.ts";
@@ -38,7 +40,6 @@ export class KeyvBoat {
    */
   readonly opts: Record<string, unknown> = { dialect: "etcd", url: "" };
   readonly #storage: KeyStorage;
-  readonly #boat: Boat;
   readonly #prefix: string;
   readonly #instances = new Instances();
   readonly #throwsOnErrors: boolean;
@@ -59,9 +60,8 @@ export class KeyvBoat {
     checkRedisOptions("KeyvBoat", options, refusals);
     checkPrefixInCache("KeyvBoat", options);
     const { cache, prefix = cache === undefined ? "keyv/" : "" } = options;
-    Boat.checkWidePrefix(prefix, options, "KeyvBoat");
+    checkWidePrefix(prefix, options, "KeyvBoat");
     this.#storage = keyStorageOf(boat, cache);
-    this.#boat = boat;
     this.#prefix = prefix;
     this.#throwsOnErrors = ["throwOnErrors", "throwOnConnectError"].some((name) =>
       Reflect.get(options, name),
@@ -131,13 +131,21 @@ export class KeyvBoat {
     if (this.#instances.isNamespaceAmbiguous) throw this.#reportSharedStore();
     const { namespace } = this;
     if (namespace) return await this.#storage.clearPrefix(`${this.#prefix}${namespace}:`);
-    await this.#boat.host().longWrites.track("KeyvBoat.clear", this.#clearWithoutNamespace());
+    await this.#storage
+      .entries()
+      .run("KeyvBoat.clear", {}, (entries) => this.#clearWithoutNamespace(entries));
   }
 
-  async #clearWithoutNamespace(): Promise<void> {
-    for await (const page of pagesOf(this.#storage, this.#prefix)) {
+  async #clearWithoutNamespace(entries: KeyCalls): Promise<void> {
+    let deleted = 0;
+    for await (const page of pagesOf(entries, this.#prefix)) {
       const own = page.filter(hasNoNamespace).map(({ key }) => this.#prefix + key);
-      await deleteAll(this.#storage, own);
+      await deleteAll(entries, own);
+      deleted += own.length;
+      entries.report({
+        done: `${deleted} keys were deleted`,
+        advice: "call again to delete the rest",
+      });
     }
   }
 
@@ -145,7 +153,7 @@ export class KeyvBoat {
   async *iterator(namespace = this.namespace): AsyncGenerator<[key: string, value: string], void> {
     // Keyv 6 does not say which separator it uses, but it skips the keys of other namespaces itself.
     const start = namespace ? namespace + (this.#instances.hasKeyv6 ? "" : ":") : "";
-    for await (const page of pagesOf(this.#storage, this.#prefix + start)) {
+    for await (const page of pagesOf(this.#storage.entries(), this.#prefix + start)) {
       for (const { key, value } of namespace ? page : page.filter(hasNoNamespace))
         yield [start + key, withoutMark(value)];
     }

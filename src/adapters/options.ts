@@ -3,7 +3,7 @@
  * An adapter refuses each option that has an effect there and that the adapter cannot honor. Like
  * the Redis stores, it ignores all other fields.
  */
-import { Boat } from "../library/boat.ts";
+import { checkMissingValues } from "../internal.ts";
 import { BoatError } from "../library/errors.ts";
 
 /** @internal What to do instead of passing an option, and the values that need no refusal. */
@@ -29,7 +29,7 @@ export function checkRedisOptions(adapter: string, options: unknown, refusals: R
 
 /** @internal In a cache, a store without a prefix would read and clear all of its entries. */
 export function checkPrefixInCache(adapter: string, options: { readonly cache?: string }): void {
-  if (options.cache !== undefined) Boat.checkMissingValues(options, ["prefix"], adapter);
+  if (options.cache !== undefined) checkMissingValues(options, ["prefix"], adapter);
 }
 
 /** @internal The refusal of an option that separates applications in Redis. */

@@ -3,7 +3,7 @@
  * the application's clock may be wrong. So the store's clock is read, and one reading is reused for a
  * second, unless there is a sign that a clock has jumped.
  */
-import { Boat } from "../library/boat.ts";
+import type { Boat } from "../library/boat.ts";
 import type { CallOptions } from "../library/calls.ts";
 import type { Host } from "../library/host/host.ts";
 
@@ -22,15 +22,13 @@ type Reading = {
 export class StoreTime {
   readonly #boat: Boat;
   readonly #host: Host;
-  readonly #options: CallOptions;
   #reading: Reading | null = null;
   #pending: Promise<Reading> | null = null;
 
   constructor(boat: Boat, options: CallOptions = {}) {
-    this.#boat = boat;
     this.#host = boat.host();
     // A reading depends on no other call, so it need not wait behind a burst.
-    this.#options = { ...options, ...Boat.atOnce };
+    this.#boat = boat.within({ ...options, isUrgent: true });
   }
 
   /** Call this along with the request for a key, so that `msUntil` needs no further round trip. */
@@ -71,7 +69,7 @@ export class StoreTime {
   async #takeReading(): Promise<Reading> {
     const { clock, unixMs } = this.#host;
     const sentAt = clock.now();
-    const storeMs = await this.#boat.now(this.#options);
+    const storeMs = await this.#boat.now();
     const now = clock.now();
     // Dating the reading back keeps the time left from exceeding a key's TTL. A slow request has
     // usually waited before the store answered it.

@@ -3,10 +3,12 @@
  * The node's thread validates the rest (see config.ts), so that the application's thread does not
  * have to load the node's code.
  */
+
 import { resolve } from "node:path";
 import { isTargetLocation } from "../backup/location.ts";
 import { describeValue } from "../base/describe-value.ts";
-import { Boat, BoatError } from "../index.ts";
+import { BoatError } from "../index.ts";
+import { checkFields } from "../internal.ts";
 import { exportSecretFile } from "../platform/secret-file.ts";
 
 /** A log message from an embedded node, as passed to the `log` option of `open`. */
@@ -229,7 +231,7 @@ const settingNames: readonly (keyof Settings)[] = [
  * node's thread. Throws a BoatError if an option is invalid.
  */
 export function toSettings(options: OpenOptions, call: string): Settings {
-  Boat.checkFields(options, [...settingNames, ...Object.keys(ownRules)], call, "the options");
+  checkFields(options, [...settingNames, ...Object.keys(ownRules)], call, "the options");
   const invalid = (problem: string): BoatError =>
     new BoatError(`${call}: ${problem}`, { code: "invalid-argument", applied: "no" });
   for (const [name, [expected, isValid]] of Object.entries({ ...pathRules, ...ownRules })) {

@@ -2,33 +2,23 @@
 
 import { dataFlag, withFlags } from "../base/data-flag.ts";
 import { addMs } from "../base/ids.ts";
-import { explainNewStore, type StorePin } from "../client/stores/known-store.ts";
+import { explainNewStore } from "../client/stores/known-store.ts";
 import { Client, type ClientTarget, holderOf } from "../connection/client.ts";
-import { isWidePrefix } from "../connection/named-keys.ts";
 import type { QueueQuery, SweepStep, SweptReply } from "../operations/queues/queue-operations.ts";
 import { untilAborted } from "./abort.ts";
-import {
-  checkFields,
-  checkLimits,
-  checkMissingValues,
-  checkOptions,
-  checkRevision,
-} from "./arguments.ts";
+import { checkLimits, checkOptions, checkRevision } from "./arguments.ts";
 import { Cache, type CacheHost } from "./cache/cache.ts";
 import { type CacheOptions, checkCacheMemory, EntryReads } from "./cache/entry-reads.ts";
 import { Loads } from "./cache/loads.ts";
+import { CallContext, type ContextSettings } from "./call-context.ts";
 import { withStack } from "./call-stack.ts";
 import {
   abortError,
-  afterWrites,
-  atOnce,
   type CallOptions,
   Calls,
   callOptions,
-  pinnedRequests,
   type ReadOptions,
   type Requests,
-  urgentRequests,
 } from "./calls.ts";
 import { MessageJoiner } from "./channels/joiner.ts";
 import { publish } from "./channels/publish.ts";
@@ -49,7 +39,7 @@ import {
   type Value,
 } from "./entry.ts";
 import { type Hint, replyError } from "./errors.ts";
-import { type HoldArguments, Holdings } from "./holdings.ts";
+import { type HoldArguments, Holdings, type LeaseSettings } from "./holdings.ts";
 import {
   type CutJob,
   type DisposeOptions,
@@ -61,17 +51,12 @@ import {
 import type { Host } from "./host/host.ts";
 import { Latches } from "./host/latches.ts";
 import { Reconnection } from "./host/reconnection.ts";
-import { type Lease, untilExpired } from "./lease.ts";
+import type { Lease } from "./lease.ts";
 import type { Held, Lock, LockOptions } from "./lock.ts";
 import { type Health, type HealthOptions, Monitor } from "./monitoring/monitor.ts";
 import type { Identity, KeyOptions, NamedKey, NewKeyOptions } from "./named-keys.ts";
 import * as namedKeys from "./named-keys.ts";
-import {
-  checkNamespace,
-  checkWidePrefix,
-  type NamespaceOptions,
-  namespacedRequests,
-} from "./namespace.ts";
+import { checkNamespace, type NamespaceOptions, namespacedRequests } from "./namespace.ts";
 import type { QueueOptions } from "./queue/add-jobs.ts";
 import { Queue } from "./queue/queue.ts";
 import { queueNames } from "./queue/queue-summary.ts";
@@ -89,8 +74,8 @@ import {
 } from "./recipes/rate-limit.ts";
 import { transact as runTransaction } from "./recipes/transact.ts";
 import type { Tx } from "./recipes/tx.ts";
+import type { Progress } from "./running-calls.ts";
 import { type ClusterStatus, querySpace, queryStatus } from "./status.ts";
-import { keysOfSecret } from "./target.ts";
 import {
   type Admission,
   type AnyTxnResult,
@@ -110,16 +95,13 @@ import type { DeleteOptions, ExpireOptions, IncrementOptions, PutOptions } from 
 import * as writes from "./writes.ts";
 
 /**
- * Describes how a client is derived from the root client. A derived client is either a namespace or
- * a pinned client. A pinned client is tied to one store. If that store is replaced, for example by
- * a restore, the pinned client's calls fail.
+ * Describes how a client is derived from the root client. A derived client is a namespace, sends
+ * its requests through a context, or both.
  */
 type Origin = {
   readonly root: Boat;
   readonly prefix: string;
-  readonly pin?: StorePin;
-  /** Replaces the way in which requests are sent. Health checks and metrics skip the line with it. */
-  readonly requests?: Requests;
+  readonly context?: CallContext;
 };
 
 /**
@@ -138,31 +120,30 @@ export class Boat {
   #joiner: MessageJoiner | null = null;
   /** The root client, which has no namespace prefix. For the root client itself, this is `this`. */
   readonly #root: Boat;
-  /** Sends requests through `#calls`, adding the namespace prefix to their keys. */
+  readonly #prefix: string;
+  readonly #context: CallContext;
+  /** Sends requests, and adds the namespace prefix to their keys. */
   readonly #requests: Requests;
-  readonly #host: Host;
-  readonly #pin: StorePin | undefined;
+  /** A derived client gets its host on demand, because most of them make only a few requests. */
+  #cachedHost: Host | null = null;
 
   private constructor(calls: Calls, origin?: Origin, cacheMemoryBytes?: number) {
     this.#calls = calls;
-    this.#pin = origin?.pin;
-    const inOneStore = (pin: StorePin): Host => this.#inOneStore(pin);
+    this.#prefix = origin?.prefix ?? "";
     if (origin === undefined) {
       this.#root = this;
+      this.#context = new CallContext(calls, calls.runningCalls);
       this.#requests = calls;
       this.#holdings = new Holdings(calls);
       this.#watches = new Watches(calls);
       this.#cacheMemoryBytes = cacheMemoryBytes;
       const { machine, timeoutMs, closed } = calls;
-      this.#host = {
-        boat: this,
+      this.#cachedHost = {
+        ...this.#ownHostFields(),
         root: this,
-        prefix: "",
         timeoutMs,
         closed,
-        inOneStore,
         window: calls.window,
-        longWrites: calls.longWrites,
         startTimeoutMs: calls.startTimeoutMs,
         onStoreReplaced: calls.connection.onStoreReplaced,
         whenReconnected: new Reconnection(calls.connection, machine.clock).after,
@@ -178,41 +159,40 @@ export class Boat {
         latches: new Latches(),
         workers: { running: new Set(), isDisposing: false },
       };
-      const requests = urgentRequests(calls);
-      this.#monitor = new Monitor(calls, new Boat(calls, { root: this, prefix: "", requests }));
+      this.#monitor = new Monitor(calls, this.within({ isUrgent: true }));
       return;
     }
-    const { root, prefix, pin } = origin;
+    const { root, prefix, context } = origin;
     this.#root = root;
-    const requests = pin === undefined ? calls : pinnedRequests(calls, pin);
-    const isWhole = pin !== undefined && prefix === "";
-    this.#requests =
-      origin.requests ?? (isWhole ? requests : namespacedRequests(requests, encodeKey(prefix)));
+    this.#context = context ?? root.#context;
+    const requests = context ?? calls;
+    this.#requests = prefix === "" ? requests : namespacedRequests(requests, encodeKey(prefix));
     this.#holdings = root.#holdings;
     this.#watches = root.#watches;
     this.#monitor = root.#monitor;
-    this.#host = { ...root.#host, boat: this, prefix, inOneStore };
   }
 
-  /**
-   * @internal Exposed here for testing.ts. In the published package, that file can only import the
-   * exports of index.ts.
-   */
-  static readonly checkFields = checkFields;
-  /** @internal */
-  static readonly checkMissingValues = checkMissingValues;
-  /** @internal */
-  static readonly checkWidePrefix = checkWidePrefix;
-  /** @internal */
-  static readonly isWidePrefix = isWidePrefix;
-  /** @internal */
-  static readonly keysOfSecret = keysOfSecret;
-  /** @internal */
-  static readonly atOnce = atOnce;
-  /** @internal */
-  static readonly afterWrites = afterWrites;
-  /** @internal */
-  static readonly untilExpired = untilExpired;
+  get #host(): Host {
+    if (this.#cachedHost !== null) return this.#cachedHost;
+    const context = this.#context;
+    const isPlain = context === this.#root.#context;
+    const root = isPlain ? this.#root : this.#prefix === "" ? this : this.#viewOf("", context);
+    this.#cachedHost = { ...this.#root.#host, ...this.#ownHostFields(), root };
+    return this.#cachedHost;
+  }
+
+  #ownHostFields(): Pick<Host, "boat" | "prefix" | "inOneStore" | "run"> {
+    return {
+      boat: this,
+      prefix: this.#prefix,
+      inOneStore: (pin) => this.within({ pin }).#host,
+      run: (name, options, work) => this.run(name, options, (boat) => work(boat.#host)),
+    };
+  }
+
+  #viewOf(prefix: string, context: CallContext): Boat {
+    return new Boat(this.#calls, { root: this.#root, prefix, context });
+  }
 
   /** @internal */
   static async open(
@@ -275,8 +255,11 @@ export class Boat {
    * ConditionFailedError if `ifRevision` does not match.
    */
   delete(keys: string | Range, options: DeleteOptions = {}): Promise<number> {
-    const deleting = writes.deleteKeys(this.#requests, keys, options);
-    return typeof keys === "string" ? deleting : this.#calls.longWrites.track("delete", deleting);
+    if (options?.inParts !== true)
+      return writes.deleteKeys(this.#requests, keys, options, this.#context);
+    return this.run("delete", options, (boat) =>
+      writes.deleteKeys(boat.#requests, keys, options, boat.#context),
+    );
   }
 
   /**
@@ -381,8 +364,8 @@ export class Boat {
   }
 
   /** @internal */
-  sweepQueue(step: SweepStep, options: CallOptions): Promise<SweptReply> {
-    return queues.sweepQueue(this.#requests, step, options);
+  sweepQueue(step: SweepStep): Promise<SweptReply> {
+    return queues.sweepQueue(this.#requests, step);
   }
 
   /** @internal */
@@ -396,13 +379,28 @@ export class Boat {
   }
 
   /** @internal */
-  removalRequests(options: CallOptions): ReturnType<typeof queues.removalRequests> {
-    return queues.removalRequests(this.#requests, options);
+  removalRequests(): ReturnType<typeof queues.removalRequests> {
+    return queues.removalRequests(this.#requests);
+  }
+
+  /** @internal See `CallContext.within`. */
+  within(settings: ContextSettings): Boat {
+    return this.#viewOf(this.#prefix, this.#context.within(settings));
+  }
+
+  /** @internal See `CallContext.run`. */
+  run<T>(name: string, options: CallOptions, work: (boat: Boat) => Promise<T>): Promise<T> {
+    return this.#context.run(name, options, (context) => work(this.#viewOf(this.#prefix, context)));
+  }
+
+  /** @internal See `CallContext.report`. */
+  report(progress: Progress): void {
+    this.#context.report(progress);
   }
 
   /** @internal Returns the client outside all namespaces, and the prefix of this namespace. */
   scope(): { readonly root: Boat; readonly prefix: string } {
-    return { root: this.#root, prefix: this.#host.prefix };
+    return { root: this.#root, prefix: this.#prefix };
   }
 
   /** @internal Returns what an adapter needs for background work, such as the client's clock. */
@@ -426,7 +424,7 @@ export class Boat {
    * default timeout.
    */
   transact<T>(work: (tx: Tx) => T | Promise<T>, options: CallOptions = {}): Promise<T> {
-    return this.#calls.longWrites.track("transact", runTransaction(this.#host, work, options));
+    return this.run("transact", options, (boat) => runTransaction(boat.#host, work, options));
   }
 
   /**
@@ -447,7 +445,7 @@ export class Boat {
     this.#root.#joiner ??= new MessageJoiner(calls);
     return publish(
       { calls, joiner: this.#root.#joiner },
-      { namespace: this.#host.prefix, channel, value: message },
+      { namespace: this.#prefix, channel, value: message },
       options,
     );
   }
@@ -474,9 +472,9 @@ export class Boat {
    */
   cache(name: string): Cache {
     const calls = this.#calls;
-    const viewOf = (prefix: string, requests: Requests): Boat =>
-      new Boat(calls, { root: this.#root, prefix, requests });
-    return new Cache({ calls, ...this.#root.#openCaches(), viewOf }, this.#named(name));
+    const viewOf: CacheHost["viewOf"] = (prefix, context) => this.#viewOf(prefix, context);
+    const host = { calls, context: this.#context, ...this.#root.#openCaches(), viewOf };
+    return new Cache(host, this.#named(name));
   }
 
   #openCaches(): Pick<CacheHost, "reads" | "loads"> {
@@ -542,7 +540,7 @@ export class Boat {
    */
   namespace(prefix: string, options: NamespaceOptions = {}): Boat {
     checkNamespace(prefix, options);
-    const whole = this.#host.prefix + prefix;
+    const whole = this.#prefix + prefix;
     checkedKey(whole, { call: "namespace", name: "prefix" });
     return new Boat(this.#calls, { root: this.#root, prefix: whole });
   }
@@ -552,7 +550,7 @@ export class Boat {
    * restarts and leader changes. Once started, the watch waits while no node is reachable.
    */
   watch(options: WatchOptions = {}): Watch {
-    return this.#watches.watch(options, encodeKey(this.#host.prefix), { pin: this.#pin });
+    return this.#watches.watch(options, encodeKey(this.#prefix), { pin: this.#context.pin });
   }
 
   /**
@@ -640,6 +638,11 @@ export class Boat {
     return await this.#holdings.lease(options);
   }
 
+  /** @internal */
+  leaseWith(ttlMs: number, settings: LeaseSettings): Promise<Lease> {
+    return this.#holdings.lease({ ttlMs }, settings);
+  }
+
   /**
    * Discards the key history before `revision`. Afterwards, `get` and `list` fail for earlier
    * revisions. The cluster also compacts automatically when many old versions have accumulated.
@@ -662,8 +665,10 @@ export class Boat {
    *     const secret = await boat.createKey("billing", { write: "billing/", read: "config/" });
    */
   createKey(name: string, options: NewKeyOptions): Promise<string> {
-    const scope = { calls: this.#calls, prefix: this.#host.prefix };
-    return this.#calls.longWrites.track("createKey", namedKeys.createKey(scope, name, options));
+    const scope = { calls: this.#calls, prefix: this.#prefix };
+    return this.#context.run("createKey", options, (context) =>
+      namedKeys.createKey({ ...scope, context }, name, options),
+    );
   }
 
   /**
@@ -685,7 +690,7 @@ export class Boat {
    * `ttlMs`, or earlier if its parent expires or is revoked.
    */
   childKey(options: KeyOptions & { readonly ttlMs: number }): Promise<string> {
-    return namedKeys.childKey({ calls: this.#calls, prefix: this.#host.prefix }, options);
+    return namedKeys.childKey({ calls: this.#calls, prefix: this.#prefix }, options);
   }
 
   /** Returns the name and access rights of the key that this client authenticates with. */
@@ -756,7 +761,7 @@ export class Boat {
     } finally {
       this.close();
       await this.#calls.waitForNode(finalBackupMs(timeoutMs, clock.now() - startedAt));
-      await deliverReports(this.#calls.longWrites);
+      await deliverReports(this.#calls.runningCalls);
     }
   }
 
@@ -764,19 +769,11 @@ export class Boat {
     return this.dispose();
   }
 
-  #inOneStore(pin: StorePin): Host {
-    const below = (prefix: string): Boat =>
-      new Boat(this.#calls, { root: this.#root, prefix, pin });
-    const root = below("");
-    const { prefix } = this.#host;
-    return { ...this.#host, root, boat: prefix === "" ? root : below(prefix) };
-  }
-
   /**
    * Prepends the namespace prefix to a name. An empty or non-string name is returned unchanged, so
    * that validation still rejects it.
    */
   #named(name: string): string {
-    return typeof name === "string" && name !== "" ? this.#host.prefix + name : name;
+    return typeof name === "string" && name !== "" ? this.#prefix + name : name;
   }
 }

@@ -141,7 +141,7 @@ async function readQueue(calls: Calls, name: string, options: ReadOptions): Prom
   const prefix = queuePrefix({ kind: "elect", name });
   const pin = {};
   const read = async (operation: ListOperation): Promise<ListedReply> => {
-    const { reply } = await withStack(calls.read(operation, options, pin));
+    const { reply } = await withStack(calls.read(operation, options, { pin }));
     if (reply.kind !== "listed") throw replyError(reply);
     return reply;
   };

@@ -224,13 +224,17 @@ export function closedError(closed?: AbortSignal, applied: Applied = "no"): Boat
   return new BoatError(message, { code: forwardCode(code), applied, cause });
 }
 
+/** @internal Returns the class for an error that stands for this error of a request. */
+export const errorClassOf = (error: BoatError): typeof BoatError =>
+  [TimeoutError, AbortError].find((one) => error instanceof one) ?? BoatError;
+
 /**
  * @internal Returns an equal error for another of the calls that have shared a failed request. The
  * copy has the class of a request's error, and settles the same request.
  */
 export function copyError(error: unknown): unknown {
   if (!(error instanceof BoatError)) return error;
-  const ErrorClass = [TimeoutError, AbortError].find((one) => error instanceof one) ?? BoatError;
+  const ErrorClass = errorClassOf(error);
   const { message, code, applied, cause } = error;
   const settle = (): Promise<SettledOutcome> => error.settle();
   return new ErrorClass(message, { code: forwardCode(code), applied, cause, settle });

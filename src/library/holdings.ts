@@ -22,12 +22,12 @@ import {
   tooLongError,
 } from "./arguments.ts";
 import { withStack, withStackOfCall } from "./call-stack.ts";
-import { atOnce, type CallOptions, type Calls, callOptions } from "./calls.ts";
+import { type CallOptions, type Calls, callOptions } from "./calls.ts";
 import { encodeValue, isLongerThan } from "./entry.ts";
 import { BoatError, closedError, replyError } from "./errors.ts";
 import { lastStepDelayMsMax, lastStepMs, type ReleaseLimits } from "./host/disposal.ts";
 import { sleep } from "./host/host.ts";
-import { Lease, lastsUntilExpired } from "./lease.ts";
+import { Lease } from "./lease.ts";
 import { type Held, Lock, type LockOptions, lockLostError } from "./lock.ts";
 import { NestedLocks } from "./nested-locks.ts";
 import { isTraced, traced } from "./tracing.ts";
@@ -41,7 +41,18 @@ type Work<T> = (held: Held) => T | Promise<T>;
  */
 export type HoldArguments<T> = readonly (LockOptions | Work<T> | undefined)[];
 
+/** @internal */
+export type LeaseSettings = {
+  readonly isUrgent?: true;
+  /**
+   * Set for a lease that protects no work. It is then renewed until the store reports it as expired,
+   * even after renewals have failed for a whole TTL.
+   */
+  readonly lastsUntilExpired?: boolean;
+};
+
 type Grant = {
+  readonly lastsUntilExpired: boolean;
   readonly id: LeaseId;
   readonly ttlMs: number;
   /** When the request was sent. */
@@ -107,13 +118,16 @@ export class Holdings {
     return this.#hold({ kind: "elect", name, limit: 1, candidate }, rest) as Promise<T>;
   }
 
-  async lease(options: CallOptions & { readonly ttlMs: number }): Promise<Lease> {
+  async lease(
+    options: CallOptions & { readonly ttlMs: number },
+    settings: LeaseSettings = {},
+  ): Promise<Lease> {
     checkOptions(options, ["ttlMs", ...callOptions], "lease");
     const ttl = { call: "lease", name: "ttlMs" };
     const ttlMs = checkTtl(options.ttlMs, ttl);
     if (ttlMs === undefined) throw missingError(ttl, "ttl-out-of-range");
     if (this.#isDisposing) throw closedError();
-    const grant = this.#grant({ ...options, ttlMs });
+    const grant = this.#grant({ ...options, ttlMs }, settings);
     this.#grants.add(grant);
     try {
       const lease = await grant;
@@ -130,7 +144,7 @@ export class Holdings {
    * lease that cannot be released expires after its TTL. It warns about such locks.
    */
   async releaseAll(limits?: ReleaseLimits): Promise<void> {
-    const { client, closed, timeoutMs, window, longWrites } = this.#calls;
+    const { client, closed, timeoutMs, window, runningCalls } = this.#calls;
     const sendsUntil = client.now + (limits?.workMs ?? windDownMs);
     this.#isDisposing = true;
     const locks = [...this.#locks];
@@ -140,9 +154,9 @@ export class Holdings {
     // directly. A write that takes several requests still needs its reads, which fail below. The
     // callbacks can start further writes of that kind.
     const callbacks = [...this.#works.values(), ...this.#grants];
-    if (callbacks.length > 0 || !longWrites.isEmpty)
+    if (callbacks.length > 0 || !runningCalls.isEmpty)
       await this.#waitFor(
-        Promise.allSettled(callbacks).then(() => longWrites.settled()),
+        Promise.allSettled(callbacks).then(() => runningCalls.settled()),
         limits?.workMs ?? Math.max(windDownMs, timeoutMs),
       );
     const hasCalls = window.hasBacklog || window.hasWrites(null);
@@ -281,7 +295,10 @@ export class Holdings {
     return result;
   }
 
-  async #grant({ ttlMs, ...options }: CallOptions & { readonly ttlMs: number }): Promise<Lease> {
+  async #grant(
+    { ttlMs, ...options }: CallOptions & { readonly ttlMs: number },
+    { lastsUntilExpired = false, ...how }: LeaseSettings,
+  ): Promise<Lease> {
     const { client } = this.#calls;
     const calledAt = client.now;
     let startedAt = calledAt;
@@ -291,7 +308,7 @@ export class Holdings {
     const grant = { kind: "lease-grant", ttlMs, lease: noLease } as const;
     const pin: StorePin = {};
     const { reply } = await withStack(
-      this.#calls.send(grant, options, { pin, undo: undoGrant, onSend }),
+      this.#calls.send(grant, options, { ...how, pin, undo: undoGrant, onSend }),
     );
     if (reply.kind !== "lease-granted") throw replyError(reply);
     const { lease: id } = reply;
@@ -299,7 +316,10 @@ export class Holdings {
     const countsFrom = isDefault ? startedAt + client.blockedMsSince(startedAt) : calledAt;
     const deadline = countsFrom + (options.timeoutMs ?? this.#calls.timeoutMs);
     try {
-      return await this.#keepAlive({ id, ttlMs, startedAt, deadline, pin }, options);
+      return await this.#keepAlive(
+        { id, ttlMs, startedAt, deadline, pin, lastsUntilExpired },
+        options,
+      );
     } catch (error) {
       withdraw(this.#services.access, { operation: { kind: "lease-revoke", lease: id }, pin });
       throw error;
@@ -308,7 +328,7 @@ export class Holdings {
 
   /** Starts renewing a lease that has just been granted. */
   async #keepAlive(
-    { id, ttlMs, startedAt, deadline, pin }: Grant,
+    { id, ttlMs, startedAt, deadline, pin, lastsUntilExpired }: Grant,
     options: CallOptions,
   ): Promise<Lease> {
     const { client, closed } = this.#calls;
@@ -323,7 +343,7 @@ export class Holdings {
       requestedAt = client.now;
       const renewal = { kind: "lease-keep-alive", lease: id } as const;
       const renewed = await withStack(
-        this.#calls.send(renewal, { ...options, ...atOnce, timeoutMs }, { pin }),
+        this.#calls.send(renewal, { ...options, timeoutMs }, { pin, isUrgent: true }),
       );
       if (renewed.reply.kind !== "lease-renewed") throw slowGrantError(ttlMs, waitedMs);
     }
@@ -338,7 +358,7 @@ export class Holdings {
       id,
       ttlMs,
       requestedAt,
-      lastsUntilExpired: lastsUntilExpired(options),
+      lastsUntilExpired,
       revoke,
       closed,
       onEnd,

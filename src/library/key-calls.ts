@@ -4,6 +4,7 @@
  */
 import type { RemovalRequests } from "../connection/queue-removal.ts";
 import type { QueueQuery, SweepStep, SweptReply } from "../operations/queues/queue-operations.ts";
+import { CallContext, type ContextSettings } from "./call-context.ts";
 import type { CallOptions, ReadOptions, Requests } from "./calls.ts";
 import { type JobTransaction, sweepQueueIf, transactEach } from "./conditional-requests.ts";
 import type { Entry, Listed, ListedKey } from "./entry.ts";
@@ -25,6 +26,7 @@ import {
   readClock,
   readTime,
 } from "./reads.ts";
+import type { Progress } from "./running-calls.ts";
 import {
   type AnyTxnResult,
   type AnyTxnStep,
@@ -35,6 +37,10 @@ import {
 
 /** @internal */
 export type KeyCalls = {
+  /** These three methods are described in call-context.ts. */
+  within(settings: ContextSettings): KeyCalls;
+  run<T>(name: string, options: CallOptions, work: (calls: KeyCalls) => Promise<T>): Promise<T>;
+  report(progress: Progress): void;
   get(key: string, options?: ReadOptions): Promise<Entry | null>;
   list(range: Range, options: ListOptions & { keysOnly: true }): Promise<Listed<ListedKey>>;
   list(range: Range, options?: ListOptions): Promise<Listed>;
@@ -53,14 +59,20 @@ export type KeyCalls = {
     options: CallOptions,
   ): Promise<QueryReply<Topic>>;
   /** Runs one step of a bulk change to a queue. */
-  sweepQueue(step: SweepStep, options: CallOptions): Promise<SweptReply>;
-  removalRequests(options: CallOptions): RemovalRequests;
+  sweepQueue(step: SweepStep): Promise<SweptReply>;
+  removalRequests(): RemovalRequests;
   sweepQueueIf(conditions: readonly TxnCondition[], step: SweepStep): Promise<SweptReply | null>;
   txnEach(transactions: readonly JobTransaction[], options?: CallOptions): Promise<number>;
 };
 
 /** @internal */
-export const keyCallsOf = (requests: Requests): KeyCalls => ({
+export const keyCallsOf = (requests: Requests): KeyCalls =>
+  callsIn(new CallContext(requests, null));
+
+const callsIn = (requests: CallContext): KeyCalls => ({
+  within: (settings) => callsIn(requests.within(settings)),
+  run: (name, options, work) => requests.run(name, options, (context) => work(callsIn(context))),
+  report: (progress) => requests.report(progress),
   get: (key, options = {}) => get(requests, key, options),
   list: (range: Range, options: ListOptions = {}) =>
     list(requests, range, options) as Promise<Listed>,
@@ -70,8 +82,8 @@ export const keyCallsOf = (requests: Requests): KeyCalls => ({
   readClock: (key, options = {}) => readClock(requests, key, options),
   readTime: (options = {}, fields = {}) => readTime(requests, options, fields),
   queryQueue: (query, options) => queryQueue(requests, query, options),
-  sweepQueue: (step, options) => sweepQueue(requests, step, options),
-  removalRequests: (options) => removalRequests(requests, options),
+  sweepQueue: (step) => sweepQueue(requests, step),
+  removalRequests: () => removalRequests(requests),
   sweepQueueIf: (conditions, step) => sweepQueueIf(requests, conditions, step),
   txnEach: (transactions, options) => transactEach(requests, transactions, options),
 });

@@ -9,17 +9,6 @@ import { EventLoop } from "../platform/event-loop.ts";
 import { addAbortListener, removeAbortListener } from "./abort.ts";
 import { BoatError } from "./errors.ts";
 
-const patient = Symbol("patient");
-
-/**
- * @internal Spread this object into the options of a lease that protects no work. It is then renewed
- * until the store reports it as expired, even after renewals have failed for a whole TTL.
- */
-export const untilExpired: object = { [patient]: true };
-
-/** @internal */
-export const lastsUntilExpired = (options: object): boolean => patient in options;
-
 /**
  * A lease ties keys to the lifetime of this process. The library renews the lease automatically.
  * When the lease is revoked or expires, its keys are deleted.
@@ -44,7 +33,7 @@ export class Lease {
     readonly ttlMs: number;
     /** When the lease was requested. */
     readonly requestedAt: Millis;
-    /** See `untilExpired`. */
+    /** See `LeaseSettings`. */
     readonly lastsUntilExpired: boolean;
     readonly revoke: (onSend: () => void) => Promise<unknown>;
     /** Aborted when the client is closed. */

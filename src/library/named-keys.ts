@@ -21,7 +21,7 @@ import {
   fieldError,
 } from "./arguments.ts";
 import { withStack } from "./call-stack.ts";
-import { type CallOptions, type Calls, callOptions } from "./calls.ts";
+import { type CallOptions, type Calls, callOptions, type Requests } from "./calls.ts";
 import { decodeKey, encodeBound } from "./entry.ts";
 import { invalidOperationError } from "./errors.ts";
 
@@ -89,7 +89,7 @@ export type Identity = KeyRights & {
 type Scope = { readonly calls: Calls; readonly prefix: string };
 
 const sender =
-  (calls: Calls, { signal, timeoutMs }: CallOptions): keys.SendAccess =>
+  (calls: Requests, { signal, timeoutMs }: CallOptions): keys.SendAccess =>
   async (operation) => {
     const limits = { ...(signal && { signal }), ...(timeoutMs !== undefined && { timeoutMs }) };
     return (await withStack(calls.send(operation, limits))).reply;
@@ -147,7 +147,7 @@ const lacksSecret = (calls: Calls): boolean =>
 
 /** @internal */
 export async function createKey(
-  scope: Scope,
+  scope: Scope & { readonly context: Requests },
   name: string,
   options: NewKeyOptions,
 ): Promise<string> {
@@ -173,7 +173,7 @@ export async function createKey(
       call,
       "not-permitted",
     );
-  const result = await keys.createNamedKey(sender(scope.calls, options), { ...key, quotaBytes });
+  const result = await keys.createNamedKey(sender(scope.context, options), { ...key, quotaBytes });
   if (result.kind === "created") return result.text;
   if (result.kind === "exists")
     throw argumentError(`the key "${name}" already exists; revoke it first`, call, "key-exists");

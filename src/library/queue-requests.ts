@@ -40,13 +40,9 @@ export function queryQueue<Topic extends QueueQuery["topic"]>(
 }
 
 /** @internal */
-export async function sweepQueue(
-  calls: Requests,
-  step: SweepStep,
-  options: CallOptions,
-): Promise<SweptReply> {
+export async function sweepQueue(calls: Requests, step: SweepStep): Promise<SweptReply> {
   const operation = sweepOperation(step);
-  const { reply } = await withStack(calls.send(operation, options));
+  const { reply } = await withStack(calls.send(operation, {}));
   const result = reply.kind === "transacted" ? reply.replies[0] : undefined;
   if (result?.kind !== "swept") throw replyError(reply, operation);
   return result;
@@ -59,12 +55,12 @@ export async function sweepQueue(
 export class OutpacedError extends BoatError {}
 
 /** @internal */
-export const removalRequests = (calls: Requests, options: CallOptions): RemovalRequests => ({
-  sweep: (step) => sweepQueue(calls, step, options),
-  deleteKey: (key) => withStack(calls.send({ kind: "delete", key }, options)),
+export const removalRequests = (calls: Requests): RemovalRequests => ({
+  sweep: (step) => sweepQueue(calls, step),
+  deleteKey: (key) => withStack(calls.send({ kind: "delete", key }, {})),
   count: async (prefix) => {
     const range = { prefix, from: "", to: "", after: "", revision: noRevision };
-    return (await reader(calls, options)({ kind: "count", ...range })).keys;
+    return (await reader(calls, {})({ kind: "count", ...range })).keys;
   },
   outpacedError: () => new OutpacedError(outpacedText, { code: "conflict", applied: "no" }),
 });

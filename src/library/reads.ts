@@ -1,7 +1,6 @@
 /** Implements the client methods that read keys. */
 
 import { idLimits } from "../base/ids.ts";
-import type { StorePin } from "../client/stores/known-store.ts";
 import {
   countPages,
   joinPages,
@@ -26,12 +25,12 @@ import type { ResultOf } from "../operations/results.ts";
 import { checkArgument, checkCount, checkFlag, checkOptions, checkRevision } from "./arguments.ts";
 import { withStack, withStackOfCall } from "./call-stack.ts";
 import {
-  afterWritesToKey,
   type CallOptions,
   callOptions,
   type ReadOptions,
   type Requests,
   readOptions,
+  type SendOptions,
 } from "./calls.ts";
 import {
   checkedKey,
@@ -207,12 +206,12 @@ export async function remainingTtl(
   // Use a "list" operation rather than a "get", because only "list" can read a key without fetching
   // its value.
   const first = { ...listAllKeys, prefix: encoded, limit: 1 };
-  const readKey = async (how: CallOptions) => {
-    const [item] = (await reader(calls, how)(first)).items;
+  const readKey = async (how?: SendOptions) => {
+    const [item] = (await reader(calls, options, how)(first)).items;
     return item?.key === encoded ? item : null;
   };
   // Only the first read waits for earlier writes. A retry must not fall behind its page of leases.
-  let item = await readKey({ ...afterWritesToKey, ...options });
+  let item = await readKey({ pin: {}, followsWrites: "to-key" });
   for (let attempt = 1; item !== null && item.lease !== noLease; attempt++) {
     if (attempt > racesMax)
       throw racesLostError("ttl", racesMax, {
@@ -225,7 +224,7 @@ export async function remainingTtl(
     // should contain the key's current lease.
     const limit = attempt === 1 ? 1 : storeLimits.listKeysMax;
     const [current, leases] = await Promise.all([
-      attempt === 1 ? item : readKey(options),
+      attempt === 1 ? item : readKey(),
       reader(calls, options)(leasesFrom(item.lease, limit)),
     ]);
     const found = findLease(leases, current?.lease ?? noLease);
@@ -267,9 +266,9 @@ export async function readClock(
  * @internal Returns a function that sends a read and returns its result. All reads sent through the
  * function are pinned to the same store.
  */
-export function reader(calls: Requests, options: ReadOptions, pin: StorePin = {}) {
+export function reader(calls: Requests, options: ReadOptions, how: SendOptions = { pin: {} }) {
   const send = async (operation: Operation) =>
-    (await withStack(calls.read(operation, options, pin))).reply;
+    (await withStack(calls.read(operation, options, how))).reply;
   return <Sent extends ReadOperation>(operation: Sent): Promise<ResultOf<Sent>> =>
     requestResult(send, operation, (reply) => {
       throw replyError(reply, operation);

@@ -27,7 +27,7 @@ import { interruptibleBy } from "../platform/interruptible.ts";
 import { addAbortListener, removeAbortListener } from "./abort.ts";
 import { checkArgument, checkFields, checkFlag, checkLimits, checkValue } from "./arguments.ts";
 import { withStack } from "./call-stack.ts";
-import { atOnce, type Calls } from "./calls.ts";
+import type { Calls } from "./calls.ts";
 import {
   type Change,
   decodeKey,
@@ -185,7 +185,9 @@ export class Watches {
   async #readStart(): Promise<Start> {
     const pin = {};
     // New writes are held back until this read returns, so it must not wait behind a burst.
-    const { reply } = await withStack(this.#calls.read(readRevisionOperation, atOnce, pin));
+    const { reply } = await withStack(
+      this.#calls.read(readRevisionOperation, {}, { isUrgent: true, pin }),
+    );
     if (reply.kind === "listed") return { from: nextRevision(reply.revision), seen: null, pin };
     throw replyError(reply);
   }
@@ -436,7 +438,7 @@ class WatchReader {
   async #readPatiently(operation: GetOperation): Promise<Reply> {
     for (;;) {
       try {
-        return (await withStack(this.#calls.read(operation, {}, this.#stream?.pin))).reply;
+        return (await withStack(this.#calls.read(operation, {}, { pin: this.#stream?.pin }))).reply;
       } catch (error) {
         if (!(error instanceof TimeoutError) || this.#hasEnded) throw error;
       }

@@ -1,6 +1,5 @@
 /** Implements the client methods that write and delete keys. */
 
-import { forwardCode } from "../base/error-codes.ts";
 import { noRevision } from "../base/ids.ts";
 import { deleteInParts } from "../connection/pages.ts";
 import { removeQueueInSteps } from "../connection/queue-removal.ts";
@@ -24,10 +23,11 @@ import {
   checkTtl,
   checkValue,
 } from "./arguments.ts";
+import type { CallContext } from "./call-context.ts";
 import { withStack, withStackOfCall } from "./call-stack.ts";
-import { type CallOptions, callOptions, pinnedRequests, type Requests } from "./calls.ts";
+import { type CallOptions, callOptions, type Requests } from "./calls.ts";
 import { checkedKey, encodeValue, type Value } from "./entry.ts";
-import { BoatError, conditionFailedError, replyError } from "./errors.ts";
+import { conditionFailedError, replyError } from "./errors.ts";
 import type { Lease } from "./lease.ts";
 import type { NamespacedRequests } from "./namespace.ts";
 import { removalRequests } from "./queue-requests.ts";
@@ -250,6 +250,7 @@ export async function deleteKeys(
   calls: NamespacedRequests,
   keys: string | Range,
   options: DeleteOptions,
+  context: Pick<CallContext, "report">,
 ): Promise<number> {
   const call = "delete";
   checkOptions(options, ["ifRevision", "inParts", ...callOptions], call);
@@ -266,7 +267,7 @@ export async function deleteKeys(
   }
   const range = encodeExplicitRange(keys, call);
   checkArgument(ifRevision === undefined, "`ifRevision` needs a single key, not a range", call);
-  if (inParts) return await deleteLargeRange(calls, range, options);
+  if (inParts) return await deleteLargeRange(calls, range, context);
   const operation = { kind: "delete-range", ...range } as const;
   const { reply } = await withStack(calls.send(operation, options));
   if (reply.kind === "range-deleted") return reply.keys;
@@ -301,50 +302,40 @@ async function deleteIfRevision(
   throw conditionFailedError(name, item?.key === key ? item.revision : 0);
 }
 
-/** @internal Deletes a range in one request if possible, and otherwise in parts. */
+/**
+ * @internal Deletes a range in one request if possible, and otherwise in parts. `calls` must send
+ * through the context of a running call.
+ */
 export async function deleteLargeRange(
   calls: NamespacedRequests,
   range: KeyRange,
-  options: CallOptions,
+  context: Pick<CallContext, "report">,
 ): Promise<number> {
-  const pin = {};
   const remove = async (operation: Operation): Promise<number | null> => {
-    const { reply } = await withStack(calls.send(operation, options, { pin }));
+    const { reply } = await withStack(calls.send(operation, {}));
     if (reply.kind === "range-too-large") return null;
     if (reply.kind !== "range-deleted") throw replyError(reply);
     return reply.keys;
   };
   const removeQueue = async function* (queue: string): AsyncGenerator<number, void> {
-    const requests = removalRequests(pinnedRequests(calls, pin), options);
-    for await (const { keys } of removeQueueInSteps(requests, queue)) yield keys;
+    for await (const { keys } of removeQueueInSteps(removalRequests(calls), queue)) yield keys;
+  };
+  const requests = {
+    remove,
+    list: reader(calls, {}),
+    removeQueue: calls.isNamespaced ? undefined : removeQueue,
+    namespaceBytes: calls.namespaceBytes,
   };
   let deleted = 0;
-  try {
-    for await (const keys of deleteInParts(
-      {
-        remove,
-        list: reader(calls, options, pin),
-        removeQueue: calls.isNamespaced ? undefined : removeQueue,
-        namespaceBytes: calls.namespaceBytes,
-      },
-      range,
-    ))
-      deleted += keys;
-    return deleted;
-  } catch (error) {
-    if (deleted === 0 || !(error instanceof BoatError)) throw error;
-    // Wrap the error, because its `applied` field only describes the last request. Earlier requests
-    // have already deleted keys.
-    const ErrorClass = error.constructor as typeof BoatError;
-    const settle = async () => ({ ...(await error.settle()), applied: true });
-    const text = `delete: ${deleted} keys were deleted; call again to delete the rest: ${error.message}`;
-    throw new ErrorClass(text, {
-      code: forwardCode(error.code),
-      applied: "unknown",
-      cause: error.cause,
-      settle,
-    });
+  for await (const keys of deleteInParts(requests, range)) {
+    deleted += keys;
+    if (deleted > 0)
+      context.report({
+        done: `${deleted} keys were deleted`,
+        advice: "call again to delete the rest",
+      });
   }
+  return deleted;
 }
 
 /** @internal */

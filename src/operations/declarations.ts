@@ -306,6 +306,22 @@ const appliedReplies: ReadonlySet<Reply["kind"]> = new Set(
  */
 export const isAppliedReply = ({ kind }: Reply): boolean => appliedReplies.has(kind);
 
+/**
+ * Returns false if the reply shows that the operation has changed nothing. Unlike `isAppliedReply`,
+ * this function looks at the steps of a transaction.
+ */
+export function hasChangedStore(operation: Operation, reply: Reply): boolean {
+  if (operation.kind === "txn" && reply.kind === "transacted") {
+    const steps = reply.branch === "then" ? operation.success : operation.failure;
+    return reply.replies.some((one, at) => hasChangedStore(steps[at]!, one));
+  }
+  if (operation.kind === "sweep" && reply.kind === "swept")
+    return operation.action !== "count" && reply.jobs + reply.keys > 0;
+  if (reply.kind === "range-deleted") return reply.keys > 0;
+  if (reply.kind === "access") return reply.answer.kind === "changed";
+  return reply.kind !== "absent" && !isReadOperation(operation) && isAppliedReply(reply);
+}
+
 /** Returns the keys and ranges whose current state affects the operation's result. */
 export function keysReadBy(operation: Operation): Keys {
   const reads = declarations[operation.kind].reads as (operation: Operation) => Keys;

@@ -2,6 +2,7 @@
  * Tests imports and prefix restores alongside the locks, queues and rate limits of running
  * applications.
  */
+
 import { afterEach, expect, test } from "bun:test";
 import { RateLimitStore } from "../../src/adapters/express-rate-limit.ts";
 import { Backup } from "../../src/backup/backup.ts";
@@ -14,7 +15,8 @@ import { BackupTarget } from "../../src/backup/target.ts";
 import { concat, encodeUtf8 } from "../../src/base/bytes.ts";
 import { Client, machineOf } from "../../src/connection/client.ts";
 import { Connection } from "../../src/connection/connection.ts";
-import { Boat } from "../../src/library/boat.ts";
+import { keysOfSecret } from "../../src/internal.ts";
+import type { Boat } from "../../src/library/boat.ts";
 import { listAllKeys, noLease, putOperation } from "../../src/operations/command.ts";
 import { sampled } from "../support/harness/sweep.ts";
 import { simulatedEtcd } from "../unit/gateway/simulated-etcd.ts";
@@ -39,7 +41,7 @@ async function start(level?: number) {
   const options = optionsOf(client);
   const { source } = new Destination("the export", options);
   const asKey = async (secret: string) =>
-    optionsOf(await Client.open({ ...target, keys: Boat.keysOfSecret(secret) }));
+    optionsOf(await Client.open({ ...target, keys: keysOfSecret(secret) }));
   async function save(): Promise<KeyChange[]> {
     using copy = await source.copy({ ...listAllKeys, includeValues: true });
     return [...copy.pages()].flat().map(({ key, value, lease: id }) => ({

@@ -1,18 +1,17 @@
 /** Reads and deletes many keys with few requests, and without holding all values in memory. */
-import { Boat } from "../../library/boat.ts";
-import type { KeyStorage } from "../key-storage.ts";
+import type { KeyCalls } from "../../library/key-calls.ts";
 import type { Pair } from "./namespaces.ts";
 
 /**
  * @internal Yields the pairs under a prefix, with the prefix removed. Each page is read at the
  * current revision, because a cache does not keep the earlier values of its entries.
  */
-export async function* pagesOf(storage: KeyStorage, prefix: string): AsyncGenerator<Pair[], void> {
+export async function* pagesOf(storage: KeyCalls, prefix: string): AsyncGenerator<Pair[], void> {
   let from = prefix;
   for (;;) {
     // A value that this client is still writing must not outlive a later `clear`.
-    const options = from === prefix ? Boat.afterWrites : {};
-    const pages = storage.entries().pages({ prefix, from }, options)[Symbol.asyncIterator]();
+    const calls = from === prefix ? storage.within({ followsWrites: "to-range" }) : storage;
+    const pages = calls.pages({ prefix, from })[Symbol.asyncIterator]();
     let next = await pages.next();
     while (next.done !== true && next.value.length === 0) next = await pages.next();
     await pages.return?.();
@@ -24,6 +23,6 @@ export async function* pagesOf(storage: KeyStorage, prefix: string): AsyncGenera
 }
 
 /** @internal Deletes the keys of one page in one transaction. */
-export async function deleteAll(storage: KeyStorage, keys: readonly string[]): Promise<void> {
-  if (keys.length > 0) await storage.entries().txn({ do: keys.map((key) => ({ delete: key })) });
+export async function deleteAll(storage: KeyCalls, keys: readonly string[]): Promise<void> {
+  if (keys.length > 0) await storage.txn({ do: keys.map((key) => ({ delete: key })) });
 }

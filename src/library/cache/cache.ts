@@ -20,13 +20,13 @@ import {
   type Replacements,
   tooLongError,
 } from "../arguments.ts";
+import type { CallContext } from "../call-context.ts";
 import { withStack, withStackOfCall } from "../call-stack.ts";
 import {
   abortError,
   type CallOptions,
   type Calls,
   callOptions,
-  inBackground,
   type Requests,
   type SendOptions,
 } from "../calls.ts";
@@ -44,7 +44,6 @@ import {
 import { hasCode, quote, replyError } from "../errors.ts";
 import { checkNameType } from "../holdings.ts";
 import type { PublicCalls } from "../host/host.ts";
-import { namespacedRequests } from "../namespace.ts";
 import type { AsJson } from "../queue/json-types.ts";
 import { warnOnce } from "../warnings.ts";
 import { deleteLargeRange } from "../writes.ts";
@@ -78,12 +77,14 @@ export type CacheHost = {
   readonly calls: Calls;
   readonly loads: Loads;
   readonly reads: EntryReads;
-  /** Returns a client that sends its requests through `requests`, and watches under `prefix`. */
-  readonly viewOf: (prefix: string, requests: Requests) => PublicCalls;
+  readonly context: CallContext;
+  /** Returns a client for the keys under `prefix`, which sends its requests through `context`. */
+  readonly viewOf: (prefix: string, context: CallContext) => PublicCalls;
 };
 
 /** Below the caches' level, their keys are ordinary keys that the store would never evict. */
-const atCacheLevel: SendOptions = { levelMin: cacheLevel };
+const atCacheLevel = { levelMin: cacheLevel } as const;
+const asFill: SendOptions = { ...atCacheLevel, isBackground: true };
 
 /**
  * A cache, returned by `boat.cache`. Its entries may disappear at any time, oldest write first. They
@@ -143,7 +144,7 @@ export class Cache {
       write: async (json, condition) => {
         const value = encodeIfFits(json, call);
         if (value === null) this.#warnOfSize(storeLimits.valueBytesMax);
-        else await this.#put(storedKey, value, { ttlMs, ...inBackground }, condition);
+        else await this.#put(storedKey, value, { ttlMs }, condition);
       },
     });
     return (await (signal === undefined
@@ -212,31 +213,22 @@ export class Cache {
     const prefix = this.#prefix + encodeBound(start, { call, name: "prefix" });
     checkOptions(options, callOptions, call);
     this.#host.loads.discardAll(prefix);
-    const { read, send } = this.#requests();
-    const clearing = this.#host.reads.clears.run(prefix, (clear) => {
-      const sendPart: Requests["send"] = async (operation, limits, how) => {
-        const committed = await send(operation, limits, how);
-        clear.isAtomic ??= committed.reply.kind === "range-deleted";
-        return committed;
-      };
-      return deleteLargeRange({ read, send: sendPart }, { prefix, from: "", to: "" }, options);
-    });
-    await this.#host.calls.longWrites.track(call, clearing);
+    await this.#host.context.within(atCacheLevel).run(call, options, (context) =>
+      this.#host.reads.clears.run(prefix, (clear) => {
+        const send: Requests["send"] = async (operation, limits, how) => {
+          const committed = await context.send(operation, limits, how);
+          clear.isAtomic ??= committed.reply.kind === "range-deleted";
+          return committed;
+        };
+        const requests = { read: context.read.bind(context), send };
+        return deleteLargeRange(requests, { prefix, from: "", to: "" }, context);
+      }),
+    );
   }
 
   /** @internal Returns calls with which the adapters list, watch and delete many entries. */
-  entries(): Pick<PublicCalls, "list" | "pages" | "txn" | "watch"> {
-    const requests = namespacedRequests(this.#requests(), this.#prefix);
-    return this.#host.viewOf(cachePrefixOf(this.#name), requests);
-  }
-
-  #requests(): Requests {
-    const { calls } = this.#host;
-    return {
-      read: (operation, options, pin) => calls.send(operation, options, { ...atCacheLevel, pin }),
-      send: (operation, options, how) =>
-        calls.send(operation, options, { ...atCacheLevel, ...how }),
-    };
+  entries(): PublicCalls {
+    return this.#host.viewOf(cachePrefixOf(this.#name), this.#host.context.within(atCacheLevel));
   }
 
   #storedKey(key: string, call: string): string {
@@ -257,13 +249,20 @@ export class Cache {
     key: string,
     value: Uint8Array,
     options: CachePutOptions,
-    condition: PutCondition = { kind: "always" },
+    fillCondition?: PutCondition,
   ): Promise<boolean> {
     const { ttlMs } = options;
     const expiry = ttlMs === undefined ? null : ({ kind: "ttl", ttlMs } as const);
-    const put = putOperation(key, value, { condition, expiry });
+    const put = putOperation(key, value, {
+      condition: fillCondition ?? { kind: "always" },
+      expiry,
+    });
     try {
-      const { reply } = await this.#host.calls.send(put, options, atCacheLevel);
+      const { reply } = await this.#host.calls.send(
+        put,
+        options,
+        fillCondition ? asFill : atCacheLevel,
+      );
       if (reply.kind === "condition-failed") return false;
       if (reply.kind !== "written" && reply.kind !== "store-full") throw replyError(reply);
       if (reply.kind === "written") {

@@ -5,7 +5,7 @@
 import type { Clock } from "../../base/clock.ts";
 import { systemClock } from "../../platform/system.ts";
 import { checkOptions } from "../arguments.ts";
-import type { LongWrites } from "./long-writes.ts";
+import type { RunningCalls } from "../running-calls.ts";
 
 /** Options for `dispose`. */
 export type DisposeOptions = {
@@ -92,10 +92,10 @@ export async function windDown(
  * because many programs exit right after `dispose`. The runtime prints warnings and reports unhandled
  * rejections before the next turn of the event loop. That turn is real even in a `testCluster`.
  */
-export async function deliverReports(longWrites: LongWrites): Promise<void> {
+export async function deliverReports(runningCalls: RunningCalls): Promise<void> {
   const nextTurn = (): Promise<void> => new Promise((resolve) => systemClock.defer(resolve));
   await nextTurn();
-  longWrites.warnAboutUnfinished();
+  runningCalls.warnAboutUnfinished();
   await nextTurn();
 }
 

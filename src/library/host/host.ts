@@ -16,7 +16,6 @@ import type { StoreSpace } from "../status.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
 import type { Workers } from "./disposal.ts";
 import type { Latches } from "./latches.ts";
-import type { LongWrites } from "./long-writes.ts";
 
 /** @internal */
 export type PublicCalls = KeyCalls & {
@@ -38,6 +37,12 @@ export type Host = {
    * "replaced".
    */
   readonly inOneStore: (pin: StorePin) => Host;
+  /** See `CallContext.run`. */
+  readonly run: <T>(
+    name: string,
+    options: CallOptions,
+    work: (host: Host) => Promise<T>,
+  ) => Promise<T>;
   /** See `Client.onStoreReplaced`. */
   readonly onStoreReplaced: (listener: () => void) => () => void;
   /** See `Reconnection.after`. */
@@ -54,7 +59,6 @@ export type Host = {
   /** See `Calls.startTimeoutMs`. */
   readonly startTimeoutMs: () => number | undefined;
   readonly window: CallWindow;
-  readonly longWrites: LongWrites;
   /** Aborted when the client is closed. */
   readonly closed: AbortSignal;
   /** Identifies this machine and process as the holder of a lock or job. */

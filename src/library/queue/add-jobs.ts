@@ -150,12 +150,9 @@ export async function addJobs(
   const addition = { keys: producer.keys, operation: "send", count: jobs.length } as const;
   return await traceAdd(addition, async (trace) => {
     const results: AddedJob[] = [];
-    // Send all commits to the same store. If a restore replaces the store between two commits, the
-    // jobs added so far may be lost, so the call must fail.
-    const pinned = { ...producer, host: producer.host.inOneStore({}) };
     for (const commit of commits) {
       try {
-        results.push(...(await commitJobs(pinned, { jobs: commit, trace }, options)));
+        results.push(...(await commitJobs(producer, { jobs: commit, trace }, options)));
       } catch (error) {
         if (!(error instanceof BoatError)) throw error;
         const ids = commits.flat().map(({ id }, at) => results[at]?.id ?? id);

@@ -2,14 +2,14 @@
  * Cancels, retries or discards all jobs that match a selector, and removes whole queues. The store
  * processes one page of jobs per step (store/queues/sweep.ts) and serves other requests between
  * steps.
+ *
+ * `root` must belong to a running call (call-context.ts), which has the signal and the timeout.
  */
-import { forwardCode } from "../../base/error-codes.ts";
 import { removeQueueInSteps } from "../../connection/queue-removal.ts";
 import type { SweepStep, SweptReply } from "../../operations/queues/queue-operations.ts";
 import { checkOptions, checkValue } from "../arguments.ts";
 import { type CallOptions, callOptions } from "../calls.ts";
 import { encodeKey } from "../entry.ts";
-import { BoatError } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import { discardCompletedJob } from "./completed-jobs.ts";
 import { sweepUntil } from "./exact-times.ts";
@@ -33,6 +33,8 @@ export type BulkOptions = CallOptions & {
   readonly onProgress?: (jobs: number) => void;
 };
 
+type OnProgress = (jobs: number) => void;
+
 /** @internal */
 export type BulkChange = Pick<Sweep, "untilRevision" | "untilMs"> & {
   readonly call: BulkCall;
@@ -46,15 +48,23 @@ export type BulkChange = Pick<Sweep, "untilRevision" | "untilMs"> & {
 export async function changeJobs(
   root: KeyCalls,
   keys: QueueKeys,
-  { call, selector, ...cutoff }: BulkChange,
+  change: BulkChange,
   options: BulkOptions,
 ): Promise<number> {
+  const steps = changeSteps(root, keys, change);
+  return await sumSteps(steps, reportingJobs(root, checkBulkOptions(options, change.call)));
+}
+
+/** @internal Returns the steps of a bulk change, each of which yields its number of jobs. */
+export function changeSteps(
+  root: KeyCalls,
+  keys: QueueKeys,
+  { call, selector, ...cutoff }: BulkChange,
+): AsyncIterable<number> {
   const selection = checkSelector(selector, call);
-  return await sumSteps(call, options, (limits) =>
-    call === "retry"
-      ? retryPages(root, keys, { selection, ...cutoff }, limits)
-      : sweepPages(root, keys, { action: "delete", selection, ...cutoff }, limits),
-  );
+  return call === "retry"
+    ? retryPages(root, keys, { selection, ...cutoff })
+    : sweepPages(root, keys, { action: "delete", selection, ...cutoff });
 }
 
 /**
@@ -68,13 +78,13 @@ export async function resolveJobs(
   options: BulkOptions,
 ): Promise<number> {
   if (isSelector(target)) return await changeJobs(root, keys, { call, selector: target }, options);
-  const { limits } = checkBulkOptions(options, call);
+  checkBulkOptions(options, call);
   checkJobId(keys, target, call);
-  const entry = await root.get(keys.failed + target, limits);
+  const entry = await root.get(keys.failed + target);
   if (entry === null && call === "discard")
-    return Number(await discardCompletedJob(root, keys, { id: target }, limits));
+    return Number(await discardCompletedJob(root, keys, { id: target }, {}));
   const action = call === "retry" ? "retry" : "delete";
-  return Number(entry !== null && (await resolveFailedJob(root, keys, { action, entry }, limits)));
+  return Number(entry !== null && (await resolveFailedJob(root, keys, { action, entry }, {})));
 }
 
 /**
@@ -92,7 +102,7 @@ export async function countSelected(
 ): Promise<number> {
   const selection = checkSelector(selector, call);
   let jobs = 0;
-  for await (const count of sweepPages(root, keys, { action: "count", selection, ...cutoff }, {}))
+  for await (const count of sweepPages(root, keys, { action: "count", selection, ...cutoff }))
     jobs += count;
   return jobs;
 }
@@ -105,25 +115,24 @@ async function* retryPages(
   root: KeyCalls,
   keys: QueueKeys,
   { selection, ...cutoff }: Omit<Sweep, "action">,
-  options: CallOptions,
 ): AsyncGenerator<number, undefined> {
   const action = "retry";
   // A coalescing job has no group.
   if (selection.group !== undefined)
-    return yield* sweepPages(root, keys, { action, selection, ...cutoff }, options);
-  const now = async (): Promise<number> => (await root.readTime(options)).unixMs;
-  const untilRevision = cutoff.untilRevision ?? (await presentRevision(root, keys.failed, options));
+    return yield* sweepPages(root, keys, { action, selection, ...cutoff });
+  const now = async (): Promise<number> => (await root.readTime()).unixMs;
+  const untilRevision = cutoff.untilRevision ?? (await presentRevision(root, keys.failed, {}));
   const failedUntil =
     selection.olderThanMs === undefined
       ? undefined
       : (cutoff.untilMs ?? (await now()) - selection.olderThanMs);
-  yield* retryCoalescingJobs(root, keys, { untilRevision, failedUntil }, options);
+  yield* retryCoalescingJobs(root, keys, { untilRevision, failedUntil });
   // Keep both cutoffs, so that the sweep does not pick up coalescing jobs that have failed or
   // become old enough in the meantime.
   const olderThanMs =
     failedUntil === undefined ? undefined : Math.max(0, (await now()) - failedUntil);
   const rest = { ...selection, olderThanMs };
-  yield* sweepPages(root, keys, { ...cutoff, action, selection: rest, untilRevision }, options);
+  yield* sweepPages(root, keys, { ...cutoff, action, selection: rest, untilRevision });
 }
 
 /** Processes the selected jobs page by page, and yields the number of jobs in each page. */
@@ -131,7 +140,6 @@ async function* sweepPages(
   root: KeyCalls,
   keys: QueueKeys,
   { action, selection, untilRevision, untilMs }: Sweep,
-  options: CallOptions,
 ): AsyncGenerator<number, undefined> {
   const group = encodeGroup(selection.group);
   const fields = {
@@ -150,7 +158,7 @@ async function* sweepPages(
     for (let after: string | null = ""; after !== null;) {
       const step: SweepStep = { ...fields, state, after, untilRevision };
       const reply: SweptReply = await (untilMs === undefined
-        ? root.sweepQueue({ ...step, olderThanMs: selection.olderThanMs }, options)
+        ? root.sweepQueue({ ...step, olderThanMs: selection.olderThanMs })
         : sweepUntil(root, step, untilMs));
       untilRevision ??= reply.revision;
       after = reply.continueAfter;
@@ -161,53 +169,49 @@ async function* sweepPages(
 /**
  * @internal Deletes a queue and returns the number of jobs that it had, including completed ones.
  */
-export function removeQueue(
+export async function removeQueue(
   root: KeyCalls,
   keys: QueueKeys,
   options: BulkOptions,
 ): Promise<number> {
-  return sumSteps("remove", options, async function* (limits) {
-    for await (const { jobs } of removeQueueInSteps(
-      root.removalRequests(limits),
-      encodeKey(keys.name),
-    ))
+  async function* steps(): AsyncGenerator<number, undefined> {
+    for await (const { jobs } of removeQueueInSteps(root.removalRequests(), encodeKey(keys.name)))
       yield jobs;
-  });
-}
-
-function checkBulkOptions(options: BulkOptions, call: string) {
-  checkOptions(options, ["onProgress", ...callOptions], call);
-  const { onProgress = () => undefined, ...limits } = options;
-  checkValue(onProgress, typeof onProgress === "function", "`onProgress` must be a function", call);
-  return { onProgress, limits };
-}
-
-/**
- * @internal Validates the options and runs a bulk change step by step, reporting progress after each step.
- * Returns the total number of jobs processed.
- */
-export async function sumSteps(
-  call: string,
-  options: BulkOptions,
-  steps: (limits: CallOptions) => AsyncIterable<number>,
-): Promise<number> {
-  const { onProgress, limits } = checkBulkOptions(options, call);
-  let count = 0;
-  try {
-    for await (const jobs of steps(limits)) {
-      count += jobs;
-      onProgress(count);
-    }
-    return count;
-  } catch (error) {
-    if (!(error instanceof BoatError) || (count === 0 && error.applied !== "unknown")) throw error;
-    // Wrap the error, because its `applied` field only describes the last step. Earlier steps may
-    // already have changed jobs.
-    const text = `${call}: at least ${count} jobs were processed; call again to process the rest: ${error.message}`;
-    throw new (error.constructor as typeof BoatError)(text, {
-      code: forwardCode(error.code),
-      applied: "unknown",
-      cause: error,
-    });
   }
+  return await sumSteps(steps(), reportingJobs(root, checkBulkOptions(options, "remove")));
+}
+
+/** Returns the callback for the progress. */
+function checkBulkOptions(options: BulkOptions, call: string): OnProgress {
+  checkOptions(options, ["onProgress", ...callOptions], call);
+  const { onProgress = () => undefined } = options;
+  checkValue(onProgress, typeof onProgress === "function", "`onProgress` must be a function", call);
+  return onProgress;
+}
+
+/** @internal Returns a callback that also records the progress for the running call's error. */
+export function reportingJobs(root: KeyCalls, onProgress: OnProgress): OnProgress {
+  const report = (jobs: number): void =>
+    root.report({
+      done: `at least ${jobs} jobs were processed`,
+      advice: "call again to process the rest",
+    });
+  report(0);
+  return (jobs) => {
+    report(jobs);
+    onProgress(jobs);
+  };
+}
+
+/** @internal Runs the steps, reports the total after each of them, and returns it. */
+export async function sumSteps(
+  steps: AsyncIterable<number>,
+  onProgress: OnProgress,
+): Promise<number> {
+  let count = 0;
+  for await (const jobs of steps) {
+    count += jobs;
+    onProgress(count);
+  }
+  return count;
 }

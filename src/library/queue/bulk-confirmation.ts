@@ -24,7 +24,13 @@ import { type Entry, encodeKey } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Range } from "../range.ts";
 import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
-import { type BulkChange, changeJobs, countSelected, sumSteps } from "./bulk-changes.ts";
+import {
+  type BulkChange,
+  changeSteps,
+  countSelected,
+  reportingJobs,
+  sumSteps,
+} from "./bulk-changes.ts";
 import { transactOnJobs } from "./exact-times.ts";
 import { signalStep } from "./job-changes.ts";
 import {
@@ -57,7 +63,7 @@ export async function changeConfirmedJobs(
   const asked = covered.count;
   if (asked === 0) return { asked, changed: 0, spared: 0 };
   await ask(describeSelection(checkSelector(change.selector, change.call), asked));
-  const changed = await covered.change(onProgress);
+  const changed = await covered.change(reportingJobs(root, onProgress));
   return { asked, changed, spared: await countSelected(root, keys, change) };
 }
 
@@ -85,12 +91,25 @@ export async function removeConfirmedQueue(
   const asked = parts.reduce((sum, { count }) => sum + count, 0);
   const withSchedules = ` and ${pluralize(schedules.length, "schedule")}`;
   await ask(formatJobCount(asked) + (schedules.length === 0 ? "" : withSchedules));
-  const outcomes = await Promise.all(
-    schedules.map((one) => removeUnchangedSchedule(root, keys, one)),
-  );
-  const removedSchedules = outcomes.filter((outcome) => outcome === "removed").length;
+  let removedSchedules = 0;
   let changed = 0;
-  for (const part of parts) changed += await part.change((jobs) => onProgress(changed + jobs));
+  const report = (jobs: number): void => {
+    const done = `at least ${pluralize(removedSchedules, "schedule")} and ${formatJobCount(jobs)} were deleted`;
+    root.report({ done, advice: "remove the queue again to delete the rest" });
+  };
+  report(changed);
+  const removals = schedules.map(async (one) => {
+    if ((await removeUnchangedSchedule(root, keys, one)) === "removed") removedSchedules += 1;
+    report(changed);
+  });
+  // If one removal fails, the error must still count the others.
+  await Promise.allSettled(removals);
+  await Promise.all(removals);
+  for (const part of parts)
+    changed += await part.change((jobs) => {
+      report(changed + jobs);
+      onProgress(changed + jobs);
+    });
   const isRemoved = await removeEmptyQueue(root, keys, revision);
   let spared = 0;
   if (!isRemoved) for (const change of allJobs) spared += await countSelected(root, keys, change);
@@ -176,9 +195,8 @@ class CoveredJobs {
 
   /** Changes the jobs that are still covered, and returns their number. */
   change(onProgress: (jobs: number) => void): Promise<number> {
-    if (this.#change.call === "cancel")
-      return sumSteps("cancel", { onProgress }, () => this.#cancelPages());
-    return changeJobs(this.#root, this.#keys, this.#coveredSweep, { onProgress });
+    if (this.#change.call === "cancel") return sumSteps(this.#cancelPages(), onProgress);
+    return sumSteps(changeSteps(this.#root, this.#keys, this.#coveredSweep), onProgress);
   }
 
   /** The latest time at which a covered job was added or finished, if the selector has an age. */

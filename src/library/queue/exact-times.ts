@@ -27,12 +27,12 @@ export async function sweepUntil(
   untilMs: number,
 ): Promise<SweptReply> {
   try {
-    return await root.sweepQueue({ ...step, untilMs }, {});
+    return await root.sweepQueue({ ...step, untilMs });
   } catch (error) {
     rethrowUnlessLevel(error);
     const ageMs = Math.max(0, (await root.readTime()).unixMs - untilMs);
     const olderThanMs = step.action === "count" ? ageMs : ageMs + marginMs;
-    return await root.sweepQueue({ ...step, olderThanMs }, {});
+    return await root.sweepQueue({ ...step, olderThanMs });
   }
 }
 

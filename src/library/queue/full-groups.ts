@@ -4,7 +4,7 @@
  */
 import { type FullGroup, formatFullGroup } from "../../client/failure.ts";
 import type { QueueLimits } from "../../operations/queues/queue-limits.ts";
-import { atOnce, type CallOptions } from "../calls.ts";
+import type { ContextSettings } from "../call-context.ts";
 import { fullGroupError, fullGroupOf } from "../errors.ts";
 import type { Host } from "../host/host.ts";
 import { keysOfQueue, type QueueCalls } from "./jobs.ts";
@@ -15,7 +15,7 @@ import { groupLimitTexts } from "./queue-texts.ts";
 /** How long reads are cached, so that a flood of rejected jobs does not cause a flood of reads. */
 const cacheMs = 1000;
 /** The error is already known, so a slow read must not hold it back for long. */
-const readOptions: CallOptions = { ...atOnce, timeoutMs: 1000 };
+const briefly: ContextSettings = { isAuxiliary: true, isUrgent: true, timeoutMs: 1000 };
 
 /** @internal Reads what explains a rejection. Each queue and each group is read only once. */
 export class GroupLimitReader {
@@ -24,7 +24,7 @@ export class GroupLimitReader {
   readonly #groups = new Map<string, Promise<GroupInfo>>();
 
   constructor(calls: QueueCalls) {
-    this.#calls = calls;
+    this.#calls = { ...calls, root: calls.root.within(briefly) };
   }
 
   /**
@@ -38,13 +38,13 @@ export class GroupLimitReader {
   async #describeLimit({ queue, group, jobs }: FullGroup): Promise<string | undefined> {
     const keys = keysOfQueue(queue);
     const { waitingPerGroup, bytesPerGroup } = await cached(this.#limits, queue, () =>
-      readLimits(this.#calls, keys, readOptions),
+      readLimits(this.#calls, keys, {}),
     );
     const waiting = waitingPerGroup && groupLimitTexts.waitingPerGroup(waitingPerGroup);
     const bytes = bytesPerGroup && groupLimitTexts.bytesPerGroup(bytesPerGroup);
     if (!waiting || !bytes) return waiting || bytes || undefined;
     const info = await cached(this.#groups, keys.all + group, () =>
-      readGroup(this.#calls.root, keys, group, readOptions),
+      readGroup(this.#calls.root, keys, group, {}),
     );
     // The group may have shrunk since the rejection, so choose the limit that it is closest to.
     const waitingShare = (info.waiting + info.delayed + jobs.count) / waitingPerGroup;

@@ -175,11 +175,13 @@ export class QueueAdmin {
   }
 
   remove(options: BulkOptions): Promise<number> {
-    return removeQueue(this.#root, this.#keys, options);
+    return this.#root.run("remove", options, (root) => removeQueue(root, this.#keys, options));
   }
 
   removeConfirmed(confirmation: Confirmation): ReturnType<typeof removeConfirmedQueue> {
-    return removeConfirmedQueue(this.#root, this.#keys, confirmation);
+    return this.#root.run("remove", {}, (root) =>
+      removeConfirmedQueue(root, this.#keys, confirmation),
+    );
   }
 
   // Groups
@@ -265,11 +267,15 @@ export class QueueAdmin {
   // Changing many jobs
 
   change(change: BulkChange, options: BulkOptions): Promise<number> {
-    return changeJobs(this.#root, this.#keys, change, options);
+    return this.#root.run(change.call, options, (root) =>
+      changeJobs(root, this.#keys, change, options),
+    );
   }
 
   changeConfirmed(change: BulkChange, confirmation: Confirmation): Promise<ConfirmedChange> {
-    return changeConfirmedJobs(this.#root, this.#keys, change, confirmation);
+    return this.#root.run(change.call, {}, (root) =>
+      changeConfirmedJobs(root, this.#keys, change, confirmation),
+    );
   }
 
   // Schedules

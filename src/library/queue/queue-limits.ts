@@ -164,7 +164,7 @@ function writeSteps(keys: QueueKeys, value: QueueLimits): AnyTxnStep[] {
 
 /** @internal */
 export async function readLimits(
-  { root }: QueueCalls,
+  { root }: Pick<QueueCalls, "root">,
   keys: QueueKeys,
   options: CallOptions,
 ): Promise<QueueLimits> {

@@ -115,7 +115,9 @@ export class Queue<Data = unknown, Result = unknown> {
    * that reports which jobs were added.
    */
   addMany(jobs: readonly NewJob<JobInput<Data>>[], options: CallOptions = {}): Promise<AddedJob[]> {
-    return this.#track("addMany", addJobs(this.#producer, jobs, options));
+    return this.#host.run("addMany", options, (host) =>
+      addJobs({ ...this.#producer, host }, jobs, options),
+    );
   }
 
   /**
@@ -185,22 +187,11 @@ export class Queue<Data = unknown, Result = unknown> {
   /** Cancels one job, and returns whether there was such a job. */
   cancel(id: string, options?: CallOptions): Promise<boolean>;
   cancel(target: string | JobSelector, options: BulkOptions = {}): Promise<boolean | number> {
-    const canceling: Promise<boolean | number> = isSelector(target)
-      ? changeJobs(this.#oneStore, this.#keys, { call: "cancel", selector: target }, options)
-      : cancelJob(this.#host, this.#keys, target, options);
-    return this.#track("cancel", canceling);
-  }
-
-  #track<T>(name: string, call: Promise<T>): Promise<T> {
-    return this.#host.longWrites.track(name, call);
-  }
-
-  /**
-   * The client methods to use when an operation takes several requests. They send every request to
-   * the same store, so the operation fails if a restore replaces the store partway through.
-   */
-  get #oneStore(): Host["root"] {
-    return this.#host.inOneStore({}).root;
+    return this.#host.run<boolean | number>("cancel", options, (host) =>
+      isSelector(target)
+        ? changeJobs(host.root, this.#keys, { call: "cancel", selector: target }, options)
+        : cancelJob(host, this.#keys, target, options),
+    );
   }
 
   /**
@@ -211,7 +202,7 @@ export class Queue<Data = unknown, Result = unknown> {
    * again.
    */
   remove(options: BulkOptions = {}): Promise<number> {
-    return this.#track("remove", removeQueue(this.#oneStore, this.#keys, options));
+    return this.#host.run("remove", options, (host) => removeQueue(host.root, this.#keys, options));
   }
 
   /**
@@ -219,12 +210,10 @@ export class Queue<Data = unknown, Result = unknown> {
    * already started.
    */
   reschedule(id: string, options: JobTime & CallOptions): Promise<boolean> {
-    const host = this.#host;
-    const wait = (ms: number) => host.wait(sleep(host, ms, { signal: options.signal }));
-    return this.#track(
-      "reschedule",
-      rescheduleJob({ ...host, sleep: wait }, this.#keys, id, options),
-    );
+    return this.#host.run("reschedule", options, (host) => {
+      const wait = (ms: number) => host.wait(sleep(host, ms, { signal: options.signal }));
+      return rescheduleJob({ ...host, sleep: wait }, this.#keys, id, options);
+    });
   }
 
   /**
@@ -232,7 +221,7 @@ export class Queue<Data = unknown, Result = unknown> {
    * called or `forMs` has passed. Running jobs continue, and new jobs can still be added.
    */
   pause(options: PauseOptions = {}): Promise<void> {
-    return this.#track("pause", pause(this.#host, this.#keys, options));
+    return this.#host.run("pause", options, (host) => pause(host, this.#keys, options));
   }
 
   /**
@@ -251,9 +240,9 @@ export class Queue<Data = unknown, Result = unknown> {
    * interrupt running jobs.
    */
   setLimits(limits: LimitChanges, options: SetLimitsOptions = {}): Promise<void> {
-    return this.#track("setLimits", setLimits(this.#host, this.#keys, limits, options)).then(() =>
-      forgetGroupLimits(this.#host),
-    );
+    return this.#host
+      .run("setLimits", options, (host) => setLimits(host, this.#keys, limits, options))
+      .then(() => forgetGroupLimits(this.#host));
   }
 
   /** Returns the queue's limits, or `{}` if it has none. */
@@ -274,7 +263,9 @@ export class Queue<Data = unknown, Result = unknown> {
     data: JobInput<Data>,
     options: RepeatOptions,
   ): Promise<{ changed: boolean; nextAt: number | null }> {
-    return this.#track("repeat", setSchedule(this.#producer, { name, data }, options));
+    return this.#host.run("repeat", options, (host) =>
+      setSchedule({ ...this.#producer, host }, { name, data }, options),
+    );
   }
 
   /** Returns the queue's schedules, sorted by name. */
@@ -284,7 +275,9 @@ export class Queue<Data = unknown, Result = unknown> {
 
   /** Removes a schedule and returns whether it existed. Jobs that it has already added are kept. */
   removeSchedule(name: string, options: CallOptions = {}): Promise<boolean> {
-    return this.#track("removeSchedule", removeSchedule(this.#host, this.#keys, name, options));
+    return this.#host.run("removeSchedule", options, (host) =>
+      removeSchedule(host, this.#keys, name, options),
+    );
   }
 
   /**
@@ -301,7 +294,7 @@ export class Queue<Data = unknown, Result = unknown> {
    * their jobs.
    */
   groups(options: GroupListOptions = {}): Promise<GroupInfo[]> {
-    return listGroups(this.#oneStore, this.#keys, options);
+    return listGroups(this.#host.inOneStore({}).root, this.#keys, options);
   }
 
   /**
@@ -325,9 +318,8 @@ export class Queue<Data = unknown, Result = unknown> {
    * A retried job can still run after a newer job with its key has completed.
    */
   retry(id: string | JobSelector<"failed">, options: FailedSelection = {}): Promise<number> {
-    return this.#track(
-      "retry",
-      resolveJobs(this.#oneStore, this.#keys, { call: "retry", target: id }, options),
+    return this.#host.run("retry", options, (host) =>
+      resolveJobs(host.root, this.#keys, { call: "retry", target: id }, options),
     );
   }
 
@@ -339,9 +331,8 @@ export class Queue<Data = unknown, Result = unknown> {
     id: string | JobSelector<"failed" | "completed">,
     options: FailedSelection = {},
   ): Promise<number> {
-    return this.#track(
-      "discard",
-      resolveJobs(this.#oneStore, this.#keys, { call: "discard", target: id }, options),
+    return this.#host.run("discard", options, (host) =>
+      resolveJobs(host.root, this.#keys, { call: "discard", target: id }, options),
     );
   }
 }

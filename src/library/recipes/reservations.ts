@@ -167,13 +167,14 @@ export async function reserve(
 ): Promise<(() => Promise<void>) | null> {
   if (reservables.length === 0 || runMs >= ttlMsMax) return null;
   const ttlMs = Math.min(Math.ceil(2 * runMs) + 1000, ttlMsMax);
+  const root = host.root.within({ isAuxiliary: true });
   const all = {
     if: reservables.map(notReserved),
     do: reservables.map(({ key }) => ({ put: key, value: host.holder, ttlMs })),
   };
   for (;;) {
     const options = patience.options();
-    const result = await host.root.txn(all, options).catch((error: unknown) => {
+    const result = await root.txn(all, options).catch((error: unknown) => {
       // Reserving can fail, for example if the store is full. The caller then
       // continues without a reservation. If the failure was due to an unreachable cluster, the
       // caller's next read reports the problem.
@@ -187,7 +188,7 @@ export async function reserve(
         do: reservables.map(({ key }) => ({ delete: key })),
       };
       // Errors are ignored, because a reservation that is not released expires after its TTL.
-      return () => host.root.txn(release, { timeoutMs: releaseMs }).then(ignore, ignore);
+      return () => root.txn(release, { timeoutMs: releaseMs }).then(ignore, ignore);
     }
     await awaitReservations(host, reservables, patience);
   }

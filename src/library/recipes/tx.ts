@@ -7,7 +7,7 @@ import { noRevision } from "../../base/ids.ts";
 import { isInRange, storeLimits } from "../../operations/command.ts";
 import { encodeInteger, incrementErrors, incrementValue } from "../../operations/increment.ts";
 import { checkArgument, checkCount, checkFields, checkIncrement, checkTtl } from "../arguments.ts";
-import { afterWrites, type CallOptions } from "../calls.ts";
+import type { CallOptions } from "../calls.ts";
 import {
   checkedKey,
   type Entry,
@@ -412,7 +412,8 @@ export class Tx {
     const entries = await this.#revision.send((at) => {
       isFirst = at === 0;
       return (
-        this.#pending.refusal ?? calls.list(range, { ...afterWrites, ...options(), limit, at })
+        this.#pending.refusal ??
+        calls.within({ followsWrites: "to-range" }).list(range, { ...options(), limit, at })
       );
     });
     if (isFirst) return entries;

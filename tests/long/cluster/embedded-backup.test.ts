@@ -108,7 +108,7 @@ for (const { name, program } of runtimes) {
 }
 
 test("the backup code stays out of the other bundles, and is not loaded when running from source either", async () => {
-  for (const file of ["embedded.cjs", "index.cjs", "embedded-worker.cjs"])
+  for (const file of ["embedded.cjs", "core.cjs", "embedded-worker.cjs"])
     expect(await Bun.file(join(folder, "node_modules/rusty-boat", file)).text()).not.toMatch(
       /AWS4-HMAC|RUSTBACK/,
     );

@@ -10,6 +10,7 @@ import * as flexible2 from "rate-limiter-flexible-2";
 import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";
 import { BoatThrottlerStorage } from "../../../src/adapters/nestjs-throttler.ts";
 import { RateLimiterBoat } from "../../../src/adapters/rate-limiter-flexible.ts";
+import { Boat } from "../../../src/index.ts";
 import { floodCountersAtQuota } from "../../support/harness/level-10-limiters.ts";
 import { atLevel, useWarnings } from "../library/jobs/support.ts";
 import { errorOf, requestsOf, times, useBench } from "../library/recipe-support.ts";
@@ -457,14 +458,13 @@ describe("@nestjs/throttler", () => {
   test("a hit that was refused before a block does not start it again afterward", async () => {
     const hit = (boat) => new BoatThrottlerStorage(boat).increment("a", 60_000, 1, 1000, "x");
     await hit(t.boat);
-    const txn = t.other.txn.bind(t.other);
-    t.other.txn = async (...args) => {
-      const result = await txn(...args);
-      delete t.other.txn;
+    const { txn } = Boat.prototype;
+    using _ = spyOn(Boat.prototype, "txn").mockImplementationOnce(async function (...args) {
+      const result = await txn.apply(this, args);
       await hit(t.boat);
       await t.cluster.advance("2s");
       return result;
-    };
+    });
     expect([(await hit(t.other)).isBlocked, (await hit(t.boat)).isBlocked]).toEqual([true, false]);
   });
 

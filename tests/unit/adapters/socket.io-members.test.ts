@@ -234,7 +234,7 @@ test("a named key needs only the right to the channels, even if its quota is ful
 });
 
 test("events pass while a server cannot write its key", async () => {
-  t.other.lease = () => Promise.reject(Object.assign(new Error(), { code: "lease-limit" }));
+  t.other.leaseWith = () => Promise.reject(Object.assign(new Error(), { code: "lease-limit" }));
   const [a, b] = await startTwo();
   a.io.emit("say", "from a");
   await t.cluster.advance("100ms");
@@ -242,7 +242,7 @@ test("events pass while a server cannot write its key", async () => {
   await t.cluster.advance("100ms");
   expect([a.events, b.events]).toEqual(times(2, () => ["from a", "from b"]));
   expect([b.errors, await b.ids()]).toEqual([["lease-limit"], ["a", "b"]]);
-  delete t.other.lease;
+  delete t.other.leaseWith;
   await t.cluster.advance("2s");
   expect(await a.ids()).toEqual(["a", "b"]);
 });

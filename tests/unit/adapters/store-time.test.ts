@@ -19,7 +19,7 @@ function setUp() {
     world.now += world.delayMs;
     return world.now + world.storeOffset;
   }
-  return { world, time: new StoreTime({ host: () => host, now }) };
+  return { world, time: new StoreTime({ host: () => host, within: () => ({ now }) }) };
 }
 
 test("concurrent and later calls share one reading for a second", async () => {

@@ -1,11 +1,12 @@
 /** Tests how the command line and the metrics show caches, on a simulated node. */
+
 import { afterEach, expect, test } from "bun:test";
 import { noColors } from "../../../src/cli/output/output.ts";
 import { statusResult } from "../../../src/cli/output/status-table.ts";
 import { Client, machineOf } from "../../../src/connection/client.ts";
 import { Connection } from "../../../src/connection/connection.ts";
 import { queryCluster } from "../../../src/connection/node-client.ts";
-import { Boat } from "../../../src/library/boat.ts";
+import { keysOfSecret } from "../../../src/internal.ts";
 import { windowKeyOf } from "../../../src/operations/counter-keys.ts";
 import { simulatedEtcd } from "../gateway/simulated-etcd.ts";
 import { client } from "./client-support.ts";
@@ -22,7 +23,7 @@ async function start(level?: number) {
   await cluster.advance("5s");
   const { wait } = machineOf(target);
   async function run(words: readonly string[], { stdin = "", secret = "" } = {}) {
-    const keys = secret === "" ? target.keys : Boat.keysOfSecret(secret);
+    const keys = secret === "" ? target.keys : keysOfSecret(secret);
     const nodes = await Client.open({ ...target, keys });
     const connection = { cluster: new Connection(nodes), nodes };
     return await wait(client(words, { connection, stdin }));

@@ -51,7 +51,15 @@ circular.self = circular;
 const wrong = [undefined, null, Number.NaN, Symbol("s"), 1n, {}, [null], circular, "\ud800"];
 
 function methodsOf(object) {
-  const internal = ["explainRefusal", "queryQueue", "sweepQueue", "txnEach", "removalRequests"];
+  const internal = [
+    "explainRefusal",
+    "queryQueue",
+    "sweepQueue",
+    "txnEach",
+    "removalRequests",
+    "within",
+    "run",
+  ];
   const names = [];
   for (let one = object; one !== Object.prototype; one = Object.getPrototypeOf(one))
     names.push(...Object.getOwnPropertyNames(one));

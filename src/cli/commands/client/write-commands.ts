@@ -224,7 +224,7 @@ async function deleteLargeRange(scope: OperationScope, range: KeyRange): Promise
   const list = (operation: ListOperation) => readResult(scope, { operation });
   const removeQueue = async function* (queue: string): AsyncGenerator<number, void> {
     if (covered !== null) return yield await removeQueueIfUnchanged(send, queue, covered);
-    for await (const step of removeQueueInSteps(removalRequests({ read: send, send }, {}), queue)) {
+    for await (const step of removeQueueInSteps(removalRequests({ read: send, send }), queue)) {
       ({ revision } = step);
       yield step.keys;
     }

@@ -9,7 +9,7 @@
  * group. The batch is then split into smaller batches, repeatedly if necessary, so that the other
  * completions still share their commits.
  */
-import { atOnce } from "../../calls.ts";
+import type { ContextSettings } from "../../call-context.ts";
 import { BoatError } from "../../errors.ts";
 import type { KeyCalls } from "../../key-calls.ts";
 import {
@@ -39,7 +39,10 @@ type StepWithoutOverlap = { readonly get: string } | TxnListStep | TxnTimedStep;
  * The request does not wait behind the application's calls, because a lease may be running. If its
  * order matters, build it inside `afterWritesOf`.
  */
-export const untilAnswered = { ...atOnce, timeoutMs: Number.POSITIVE_INFINITY };
+export const untilAnswered: ContextSettings = {
+  isUrgent: true,
+  timeoutMs: Number.POSITIVE_INFINITY,
+};
 
 /**
  * @internal Sends a change to a job's state, retrying for as long as the outcome is unknown. Each
@@ -49,7 +52,7 @@ export const untilAnswered = { ...atOnce, timeoutMs: Number.POSITIVE_INFINITY };
 export async function sendChange(boat: KeyCalls, change: Change): Promise<AnyTxnResult> {
   for (;;) {
     try {
-      return await boat.txn(change, untilAnswered);
+      return await boat.within(untilAnswered).txn(change);
     } catch (error) {
       if (!(error instanceof BoatError && error.applied === "unknown")) throw error;
     }

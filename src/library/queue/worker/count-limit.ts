@@ -7,6 +7,7 @@ import type { CallOptions } from "../../calls.ts";
 import { Alarm } from "../../host/alarm.ts";
 import { type Host, sleep } from "../../host/host.ts";
 import { Retries } from "../../host/retries.ts";
+import type { KeyCalls } from "../../key-calls.ts";
 import { atOneRevision } from "../../reads.ts";
 import type { QueueKeys } from "../jobs.ts";
 import { untilAnswered } from "./completions.ts";
@@ -19,7 +20,7 @@ const uncheckedJobsMax = 100;
 
 /** @internal */
 export type LimitedQueue = {
-  readonly root: Host["root"];
+  readonly root: KeyCalls;
   readonly keys: QueueKeys;
   readonly limits: CallOptions;
   readonly jobsMax: number;
@@ -75,11 +76,12 @@ export class CountLimit {
     const { jobsMax, discardExcess, signal, onError } = this.#options;
     if (jobsMax === Number.POSITIVE_INFINITY) return;
     const retries = new Retries(host.clock);
-    const limits = { ...untilAnswered, signal };
+    const limits = { signal };
     while (!signal.aborted) {
       const checkedJobs = this.#uncheckedJobs;
       try {
-        const queue = { root: host.inOneStore({}).root, keys: this.#keys, limits, jobsMax };
+        const root = host.root.within({ ...untilAnswered, pin: {} });
+        const queue = { root, keys: this.#keys, limits, jobsMax };
         this.#round = atOneRevision({}, () => discardExcess(queue));
         const outcome = await this.#round;
         retries.onSuccess();

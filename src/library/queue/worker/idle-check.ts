@@ -4,7 +4,6 @@
  * therefore also reads the queue once a minute while it is idle.
  */
 import { parseQueueKey, type QueueKeyKind } from "../../../operations/queues/queue-keys.ts";
-import { atOnce, inBackground } from "../../calls.ts";
 import type { Host } from "../../host/host.ts";
 import type { QueueKeys } from "../jobs.ts";
 import type { JobReply } from "./job-source.ts";
@@ -62,20 +61,15 @@ export class IdleCheck {
   }
 
   async #read(): Promise<void> {
-    const { root, timeoutMs } = this.#host;
     const { keys, signal, onWaiting, onRunning, onSchedules } = this.#options;
-    const limits = {
-      ...inBackground,
-      ...atOnce,
-      signal,
-      timeoutMs: Math.min(timeoutMs, intervalMs / 2),
-    };
-    if (this.#isPaused && (await root.get(keys.paused, limits)) !== null) return;
+    const timeoutMs = Math.min(this.#host.timeoutMs, intervalMs / 2);
+    const root = this.#host.root.within({ isBackground: true, isUrgent: true, signal, timeoutMs });
+    if (this.#isPaused && (await root.get(keys.paused)) !== null) return;
     // In reverse order, this range lists the waiting jobs, the schedules' triggers, and then the
     // running jobs.
     const page = await root.list(
       { prefix: keys.all, from: keys.anyRunning, to: keys.wake },
-      { ...limits, limit: listedKeysMax, keysOnly: true, reverse: true },
+      { limit: listedKeysMax, keysOnly: true, reverse: true },
     );
     const found = new Set(page.map(({ key }) => parseQueueKey(key)?.kind));
     const has = (...kinds: QueueKeyKind[]): boolean => kinds.some((kind) => found.has(kind));

@@ -60,6 +60,6 @@ async function sendTake(
     suspects,
     ...fields,
   } as const;
-  const { results, revision } = await host.root.txn({ do: [step] }, untilAnswered);
+  const { results, revision } = await host.root.within(untilAnswered).txn({ do: [step] });
   return { ...(results[0] as Scheduled), revision };
 }

@@ -32,7 +32,8 @@ export class Rates {
 
   async #readWindows(): Promise<Window[]> {
     const keys = this.#keys;
-    const { rate } = await readLimits(this.#host, keys, untilAnswered);
+    const root = this.#host.root.within(untilAnswered);
+    const { rate } = await readLimits({ root }, keys, {});
     const own = this.#workerLimit;
     const windowOf = (admit: string, { jobs, windowMs }: JobLimit): Window => ({
       admit,
@@ -76,7 +77,7 @@ export class Rates {
     // window ends.
     const wake = { put: this.#keys.wake, value: "" };
     const isKnown = { key: steps[0]!.admit, exists: true };
-    await this.#host.root.txn({ if: [isKnown], do: [...steps, wake] }, untilAnswered);
+    await this.#host.root.within(untilAnswered).txn({ if: [isKnown], do: [...steps, wake] });
   }
 
   /**
@@ -88,11 +89,12 @@ export class Rates {
     while (!signal.aborted && !host.closed.aborted) {
       const windows = await this.#readWindows();
       if (windows.length === 0) return;
-      const results = (await host.root.txn({ do: windows }, untilAnswered)).results as Admission[];
+      const results = (await host.root.within(untilAnswered).txn({ do: windows }))
+        .results as Admission[];
       const counted = windows.filter((_, at) => results[at]!.allowed);
       if (counted.length === windows.length) return;
       const refunds = counted.map((window) => ({ ...window, mode: "refund" as const }));
-      if (refunds.length > 0) await host.root.txn({ do: refunds }, untilAnswered);
+      if (refunds.length > 0) await host.root.within(untilAnswered).txn({ do: refunds });
       const waitMs = Math.max(...results.map(({ retryAfterMs }) => retryAfterMs));
       await host.wait(sleep(host, waitMs, { signal }));
     }

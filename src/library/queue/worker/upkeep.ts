@@ -187,7 +187,7 @@ export class Upkeep {
         label: "",
         time,
       }));
-      return host.root.txn({ do: steps }, untilAnswered);
+      return host.root.within(untilAnswered).txn({ do: steps });
     };
     // With `time`, the steps do not create the queue's clock key, which a full store may refuse.
     const { results } = (await unlessFull(take())) ?? (await take("cluster"));
@@ -221,7 +221,9 @@ export class Upkeep {
         conditions.push(...deletion.if);
         steps.push(...deletion.do);
       }
-      if (!(await this.#host.root.txn({ if: conditions, do: steps }, untilAnswered)).succeeded)
+      if (
+        !(await this.#host.root.within(untilAnswered).txn({ if: conditions, do: steps })).succeeded
+      )
         return false;
     }
     return true;

@@ -5,6 +5,7 @@
 import { join } from "node:path";
 import { buildRelease, releaseNames } from "../../../../scripts/shared/releases.ts";
 import { must } from "../../../../src/base/assert.ts";
+import { keysOfSecret } from "../../../../src/internal.ts";
 import { latestLevel } from "../../../../src/machine/feature-level.ts";
 import { wellKnownKeys } from "../../../../src/protocol/encryption.ts";
 import { SecureChannels } from "../../../../src/protocol/secure-channels.ts";
@@ -14,7 +15,14 @@ import { library } from "./library.ts";
 export const latestRelease = releaseNames.at(-1)!;
 
 /** The code that one simulated process runs. */
-export const ownBuild = { library, wellKnownKeys, SecureChannels, storeDefinition, latestLevel };
+export const ownBuild = {
+  library,
+  keysOfSecret,
+  wellKnownKeys,
+  SecureChannels,
+  storeDefinition,
+  latestLevel,
+};
 export type Build = typeof ownBuild;
 
 let released: Build | undefined;
@@ -28,6 +36,7 @@ export async function loadBuild(release: typeof latestRelease): Promise<Build> {
   const load = (path: string) => import(join(tree, "src", path));
   return {
     library: await load("index.ts"),
+    keysOfSecret: (await load("library/target.ts")).keysOfSecret,
     wellKnownKeys: (await load("protocol/encryption.ts")).wellKnownKeys,
     SecureChannels: (await load("protocol/secure-channels.ts")).SecureChannels,
     storeDefinition: (await load("store/machine.ts")).storeDefinition,

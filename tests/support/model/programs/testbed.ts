@@ -179,7 +179,7 @@ export class Testbed {
     return {
       nodes: this.servers.map(({ id }) => ({ id, address: this.cluster.addressOf(id) })),
       cluster: this.cluster.clusterId,
-      keys: secret === null ? build.wellKnownKeys : build.library.Boat.keysOfSecret(secret),
+      keys: secret === null ? build.wellKnownKeys : build.keysOfSecret(secret),
       datagramBytesMax: 60_000,
       machine: parts,
     };

@@ -41,7 +41,7 @@ test.each([
 test("createKey accepts 64 prefixes or one long prefix", async () => {
   for (const options of [{ read: times(64, (at) => `${at}/`) }, { write: `${"w".repeat(65)}/` }]) {
     const calls = answering({ kind: "issued" }, { kind: "full" });
-    expect(await refusalOf(createKey({ calls, prefix: "" }, "a", options))).toBe(
+    expect(await refusalOf(createKey({ calls, context: calls, prefix: "" }, "a", options))).toBe(
       `BoatError too-many-named-keys no: createKey: the cluster has reached the limit of ${accessLimits.principalsMax} named keys`,
     );
     expect(new Set(calls.send.mock.calls[0][0].query.seed)).toEqual(new Set([7]));

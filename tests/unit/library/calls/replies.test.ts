@@ -4,6 +4,7 @@
  */
 
 import { describe, expect, test } from "bun:test";
+import { CallContext } from "../../../../src/library/call-context.ts";
 import { BoatError, TimeoutError } from "../../../../src/library/errors.ts";
 import { keyCallsOf } from "../../../../src/library/key-calls.ts";
 import { namespacedRequests } from "../../../../src/library/namespace.ts";
@@ -92,7 +93,7 @@ test("a delete with ifRevision counts as applied only if its transaction succeed
 });
 
 test("a delete with inParts that fails reports how many keys it deleted", async () => {
-  const settle = async () => ({ applied: false, revision: 7 });
+  const settle = async () => ({ applied: false });
   const timeout = new TimeoutError("late", {
     code: "no-leader",
     applied: "unknown",
@@ -106,7 +107,9 @@ test("a delete with inParts that fails reports how many keys it deleted", async 
       { kind: "range-deleted", keys: 2 },
       error,
     );
-    return errorOf(writes.deleteKeys(calls, { prefix: "" }, { inParts: true }));
+    const deleteAll = (context) =>
+      writes.deleteKeys(context, { prefix: "" }, { inParts: true }, context);
+    return errorOf(new CallContext(calls, null).run("delete", {}, deleteAll));
   };
   const error = await failWith(timeout);
   expect(error).toBeInstanceOf(TimeoutError);
@@ -116,7 +119,7 @@ test("a delete with inParts that fails reports how many keys it deleted", async 
     applied: "unknown",
     cause: 1,
   });
-  expect(await error.settle()).toEqual({ applied: true, revision: 7 });
+  expect(await error.settle()).toEqual({ applied: true });
   const bug = new RangeError();
   expect(await failWith(bug)).toBe(bug);
 });

@@ -57,7 +57,7 @@ describe("a reservation", () => {
       if (result instanceof Error) throw result;
       return result;
     }
-    return { sent, holder: "me", root: { txn, get: async () => null } };
+    return { sent, holder: "me", root: { within: () => ({ txn }), get: async () => null } };
   }
 
   test.each([
@@ -87,7 +87,7 @@ describe("a reservation", () => {
       if (seen.length === 1) await store.calls.txn({ do: [{ delete: "r" }] });
       return result;
     };
-    const host = { holder: "me", root: { ...store.calls, txn } };
+    const host = { holder: "me", root: { ...store.calls, within: () => ({ txn }) } };
     const release = await reserve(host, { reservables, runMs: 1 }, patience);
     await store.put("r", "successor");
     await release();

@@ -3,7 +3,7 @@ import { mock } from "bun:test";
 import * as holders from "../../../../src/client/locks/lock-holder.ts";
 import * as runners from "../../../../src/connection/lock-runner.ts";
 import { Holdings } from "../../../../src/library/holdings.ts";
-import { LongWrites } from "../../../../src/library/host/long-writes.ts";
+import { RunningCalls } from "../../../../src/library/running-calls.ts";
 import { idleWindow } from "../../../support/harness/idle-window.ts";
 import { stub } from "../../../support/harness/stubs.ts";
 import { address, listenerCount, ManualClock } from "./support.ts";
@@ -53,7 +53,7 @@ export function play({ replies = [], nodes = [], blockedMs = 0, timeoutMs = 5000
     startTimeoutMs: () => 9,
     timeout: "fixed",
     window: idleWindow(),
-    longWrites: new LongWrites(),
+    runningCalls: new RunningCalls(),
     checkCall: mock(),
     machine: { wait: (promise) => promise, random() {}, holder: "me" },
     client: {

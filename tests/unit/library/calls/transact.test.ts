@@ -45,9 +45,8 @@ function play({ keys = ["k"], losses = [], changed = "k", timeoutMs = 70 } = {})
     latches: new Latches(),
     wait: (promise) => promise,
     writablePrefixes: async () => [""],
-    inOneStore: () => host,
-    boat: { list, txn, get: async (key) => stored.get(key) ?? null },
-    root: { list, get: async () => null },
+    boat: { within: () => host.boat, list, txn, get: async (key) => stored.get(key) ?? null },
+    root: { within: () => host.root, list, get: async () => null },
   };
   const release = mock(async () => {});
   const reserve = stub(reservations, "reserve", async () => release);

@@ -186,9 +186,10 @@ describe("bulk changes", () => {
     };
     let steps = 0;
     const root = {
-      async sweepQueue(step, options) {
+      report() {},
+      async sweepQueue(step) {
         if (steps++ === 1) await interfere();
-        return await t.boat.sweepQueue(step, options);
+        return await t.boat.sweepQueue(step);
       },
     };
     const change = { call: "cancel", selector: { group: "g" } };

@@ -22,7 +22,7 @@ async function batchesOf(...waiting: object[][]): Promise<number[]> {
     sizes.push(change.do.length);
     return { succeeded: true, results: change.do };
   };
-  const completions = new Completions({ txn }, keys, { keepsOrder: true });
+  const completions = new Completions({ within: () => ({ txn }) }, keys, { keepsOrder: true });
   await sendFirst(completions);
   const sent = await Promise.all(waiting.map((steps) => completions.send({ do: steps })));
   expect(sent.map(({ results }) => results)).toEqual(waiting);
@@ -124,7 +124,7 @@ test.each([
       applied.push(...change.if.map(({ key }) => key));
       return committed();
     };
-    const completions = new Completions({ txn }, keys, { keepsOrder });
+    const completions = new Completions({ within: () => ({ txn }) }, keys, { keepsOrder });
     const all = Array.from({ length: 500 }, (_, at) => `${at}`);
     const results = await Promise.all(
       all.map((key) => completions.send({ if: [{ key }], do: [] })),

@@ -1,8 +1,8 @@
 /** Tests `discard` of failed jobs when one of its steps fails. */
 import { expect, test } from "bun:test";
 import { TimeoutError } from "../../../../src/index.ts";
-import { changeJobs } from "../../../../src/library/queue/bulk-changes.ts";
-import { keysOfQueue } from "../../../../src/library/queue/jobs.ts";
+import { keyCallsOf } from "../../../../src/library/key-calls.ts";
+import { QueueAdmin } from "../../../../src/library/queue/queue-admin.ts";
 import { errorOf } from "../recipe-support.ts";
 
 const [refused, unknown] = ["no", "unknown"].map(
@@ -11,13 +11,15 @@ const [refused, unknown] = ["no", "unknown"].map(
 
 /** Each outcome is the number of jobs that one step discards, or the step's error. */
 function discard(outcomes: (number | Error)[], onProgress?) {
-  async function sweepQueue() {
+  async function send() {
     const jobs = outcomes.shift();
     if (jobs instanceof Error) throw jobs;
-    return { jobs, revision: 1, continueAfter: outcomes.length > 0 ? "a" : null };
+    const continueAfter = outcomes.length > 0 ? "a" : null;
+    const swept = { kind: "swept", jobs, keys: jobs, revision: 1, continueAfter };
+    return { reply: { kind: "transacted", branch: "then", replies: [swept] } };
   }
   const change = { call: "discard", selector: { all: true } };
-  return changeJobs({ sweepQueue }, keysOfQueue("q"), change, { onProgress });
+  return new QueueAdmin(keyCallsOf({ send }), "q").change(change, { onProgress });
 }
 
 test("`discard` reports the total after each step", async () => {

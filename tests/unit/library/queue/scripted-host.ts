@@ -6,7 +6,6 @@
 import { beforeEach, expect } from "bun:test";
 import { BoatError } from "../../../../src/library/errors.ts";
 import { Latches } from "../../../../src/library/host/latches.ts";
-import { LongWrites } from "../../../../src/library/host/long-writes.ts";
 import { floorLevel } from "../../../../src/machine/feature-level.ts";
 import { endNoteMark } from "../../../../src/operations/queues/job-record.ts";
 import { queueKeysOf } from "../../../../src/operations/queues/queue-keys.ts";
@@ -126,6 +125,13 @@ function createScript() {
       if (reply instanceof Error) throw reply;
       return reply;
     };
+  // The log shows a context's signal and timeout as the options of each request.
+  root.within = ({ signal, timeoutMs }) => {
+    const limits = { ...(signal && { signal }), ...(timeoutMs && { timeoutMs }) };
+    const withLimits = (call) => (first, options) => root[call](first, { ...limits, ...options });
+    return { ...root, get: withLimits("get"), list: withLimits("list"), txn: withLimits("txn") };
+  };
+  root.report = () => undefined;
   const addTo = (set) => (item) => set.add(item) && (() => set.delete(item));
   let now = 0;
   const host = {
@@ -141,12 +147,12 @@ function createScript() {
     random: { below: (bound: number) => bound / 2 },
     wait: (promise) => promise,
     inOneStore: () => host,
+    run: (_name, _options, work) => work(host),
     onStoreReplaced: addTo(replacedListeners),
     whenReconnected: () => undefined,
     onTimeSkipped: addTo(skipListeners),
     writablePrefixes: async () => [],
     window: idleWindow(),
-    longWrites: new LongWrites(),
     latches: new Latches(),
     workers: { running: new Set(), isDisposing: false },
   };
