@@ -187,7 +187,7 @@ type FailedFlags = TargetFlags & { readonly [Name in "backup-key-file" | "listen
  * Returns the flags that a suggested command needs to select the same cluster as the failed
  * command, except those that it already has in `options`.
  */
-function clusterFlags(
+export function clusterFlags(
   command: string,
   target: FailedFlags,
   options: object = {},

@@ -2,7 +2,6 @@
  * Changes jobs only if a time has not passed when the change is applied. From feature level 11 on,
  * the store checks the time. Below that level, the change leaves out the jobs that are close to it.
  */
-import { OperatorError } from "../../base/error.ts";
 import type { SweepStep, SweptReply } from "../../operations/queues/queue-operations.ts";
 import type { JobTransaction } from "../conditional-requests.ts";
 import { hasCode } from "../errors.ts";
@@ -14,12 +13,6 @@ import { msUntil, readQueueTime } from "./queue-time.ts";
 /** How long a request is assumed to take at most, where the store cannot check the time. */
 const marginMs = 60_000;
 
-/** The CLI's requests fail with an `OperatorError`. */
-function rethrowUnlessLevel(error: unknown): void {
-  const isOfCommand = error instanceof OperatorError && error.details.code === "level-too-low";
-  if (!isOfCommand && !hasCode(error, "level-too-low")) throw error;
-}
-
 /** @internal Runs the step on the jobs that had finished at `untilMs`. */
 export async function sweepUntil(
   root: KeyCalls,
@@ -29,7 +22,7 @@ export async function sweepUntil(
   try {
     return await root.sweepQueue({ ...step, untilMs });
   } catch (error) {
-    rethrowUnlessLevel(error);
+    if (!hasCode(error, "level-too-low")) throw error;
     const ageMs = Math.max(0, (await root.readTime()).unixMs - untilMs);
     const olderThanMs = step.action === "count" ? ageMs : ageMs + marginMs;
     return await root.sweepQueue({ ...step, olderThanMs });
@@ -45,7 +38,7 @@ export async function transactOnJobs(
   try {
     return await root.txnEach(transactions);
   } catch (error) {
-    rethrowUnlessLevel(error);
+    if (!hasCode(error, "level-too-low")) throw error;
     const now = await readQueueTime(root, keys, {});
     const isSafe = (key: string): boolean => msUntil(dueOfQueued(keys, key), now) > marginMs;
     return await root.txnEach(

@@ -4,7 +4,6 @@
  *
  * Besides this file, they import only queue-texts.ts and job-text.ts from this folder.
  */
-import type { Advice } from "../../base/command-line.ts";
 import type { FullGroup } from "../../client/failure.ts";
 import { parseGroup, queuesPrefix } from "../../operations/queues/names-in-keys.ts";
 import { systemRandom } from "../../platform/system.ts";
@@ -41,7 +40,6 @@ import {
 import { type ManualRun, retryWithData, runSchedule } from "./manual-jobs.ts";
 import { type PauseOptions, type PauseState, pause, readPause, resume } from "./pauses.ts";
 import {
-  describeFillingQueue,
   explainFullStore,
   type GroupInfo,
   type GroupListOptions,
@@ -308,11 +306,7 @@ export class QueueAdmin {
     return new GroupLimitReader(this.#calls).explain(full);
   }
 
-  adviceForFullStore(): Promise<Advice> {
-    return describeFillingQueue(this.#calls, this.#keys);
-  }
-
-  /** Adds that advice to the message of a library's "store-full" error. */
+  /** Adds advice on freeing space to the message of a "store-full" error. */
   explainFullStore(error: unknown, clusterFlags: NonNullable<Host["clusterFlags"]>): Promise<void> {
     return explainFullStore({ ...this.#calls, clusterFlags }, this.#keys, error);
   }

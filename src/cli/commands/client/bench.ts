@@ -15,6 +15,7 @@ import {
 import { pickExclusive } from "../../args/parse-args.ts";
 import { type CommandContext, type CommandInput, command } from "../../command.ts";
 import type { Colors } from "../../output/output.ts";
+import { CommandChanges } from "./command-changes.ts";
 import type { CommandConnection } from "./connection.ts";
 import { clientArgs, clientOf, throwIfInterrupted } from "./context.ts";
 import {
@@ -123,7 +124,12 @@ export const benchCommand = command({
     try {
       while (connections.length < Math.max(args.connections ?? 1, connectionsMin))
         connections.push(await clientOf(call).connect(args));
-      const scope = { connection: connections[0]!, context, timeoutMs };
+      const scope = {
+        connection: connections[0]!,
+        context,
+        timeoutMs,
+        changes: new CommandChanges(),
+      };
       await execute(scope, probeRequest(mix));
       const measurements = await runLoad(plan, connections, context);
       const report = createReport({ ...args, connections: connections.length }, plan, measurements);

@@ -25,6 +25,7 @@ import { usageError } from "../../args/usage-errors.ts";
 import type { CommandContext } from "../../command.ts";
 import { escapeControl } from "../../output/format-values.ts";
 import { createInterruption, Interrupted, Signals } from "../../signals.ts";
+import { CommandChanges } from "./command-changes.ts";
 import type { ClientContext, CommandConnection } from "./connection.ts";
 
 const commandLineContext: ClientContext = {
@@ -49,6 +50,7 @@ export type OperationScope = {
   readonly context: CommandContext;
   readonly connection: CommandConnection;
   readonly timeoutMs: number;
+  readonly changes: CommandChanges;
 };
 
 /** The parsed values of `clientArgs`. */
@@ -153,8 +155,11 @@ export async function withConnection<T>(
   connection.cluster.client.onOtherStore?.(
     (text) => void context.messages.printLine(`warning: ${escapeControl(text)}`),
   );
+  const changes = new CommandChanges();
   try {
-    return await work({ context, connection, timeoutMs: args.timeout });
+    return await work({ context, connection, timeoutMs: args.timeout, changes });
+  } catch (error) {
+    throw changes.amend(error);
   } finally {
     connection.close();
   }

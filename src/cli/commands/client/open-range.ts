@@ -9,7 +9,6 @@
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import type { Revision } from "../../../base/ids.ts";
 import { decodeKey } from "../../../library/entry.ts";
-import { keyCallsOf } from "../../../library/key-calls.ts";
 import { QueueAdmin } from "../../../library/queue/queue-admin.ts";
 import {
   type Compare,
@@ -22,6 +21,7 @@ import { queuePrefixOf } from "../../../operations/queues/names-in-keys.ts";
 import type { CommandContext } from "../../command.ts";
 import { askToDelete, canAsk } from "../../confirm.ts";
 import type { Committed } from "./context.ts";
+import { libraryCallsOf } from "./library-calls.ts";
 
 type Send = (operation: Operation) => Promise<Committed>;
 
@@ -115,7 +115,7 @@ export async function removeQueueIfUnchanged(
   queue: string,
   revision: Revision,
 ): Promise<number> {
-  const root = keyCallsOf({ read: send, send });
+  const root = libraryCallsOf(({ operation }) => send(operation));
   const admin = new QueueAdmin(root, decodeKey(queue));
   const prefix = queuePrefixOf(admin.name);
   let count = 0;

@@ -66,20 +66,24 @@ export async function execute(
   scope: OperationScope,
   request: OperationRequest,
 ): Promise<Committed> {
-  const { connection, context } = scope;
+  const { connection, context, changes } = scope;
   const { client } = connection.cluster;
   const startedAt = client.now;
   const throwIfInterrupted = async (): Promise<void> => {
     const signal = connection.interruptedBy();
     if (signal === null) return;
-    await context.messages.printLine(`${nameOf(request)} was interrupted; nothing was done`);
+    await context.messages.printLine(`${nameOf(request)} was interrupted; ${changes.effect}`);
     throw new Interrupted(signal);
   };
   // The signal handler aborts only requests that are already pending. This check keeps a new
   // request from being sent after a signal has arrived.
   await throwIfInterrupted();
   const outcome = await sendDespiteRestore(scope, request);
-  if (outcome.kind === "committed") return { ...outcome, ms: client.now - startedAt };
+  if (outcome.kind === "committed") {
+    // The reply to a retry can belong to another command's request.
+    if (!request.retryOf) changes.record(request.operation, outcome.reply);
+    return { ...outcome, ms: client.now - startedAt };
+  }
   if (outcome.failure.applied === "no") await throwIfInterrupted();
   throw requestError({ ...request, ...scope }, outcome);
 }

@@ -11,7 +11,6 @@ import { formatSexp, parseSexp, SexpError } from "../../../base/sexpr.ts";
 import { formatRequestId } from "../../../client/request.ts";
 import { deleteInParts } from "../../../connection/pages.ts";
 import { removeQueueInSteps } from "../../../connection/queue-removal.ts";
-import { removalRequests } from "../../../library/queue-requests.ts";
 import {
   type KeyRange,
   type ListOperation,
@@ -47,6 +46,7 @@ import { command } from "../../command.ts";
 import { yesArg } from "../../confirm.ts";
 import { pluralize, quoteKey, roundMs } from "../../output/format-values.ts";
 import { clientArgs, type OperationScope, stdinOf, withConnection, writeArgs } from "./context.ts";
+import { libraryCallsOf, toCommandError } from "./library-calls.ts";
 import { checkCanConfirm, removeQueueIfUnchanged, sendIfUnchanged } from "./open-range.ts";
 import { replyError } from "./request-errors.ts";
 import { confirmDeletion, execute, readResult, runOperation } from "./run-operation.ts";
@@ -224,7 +224,10 @@ async function deleteLargeRange(scope: OperationScope, range: KeyRange): Promise
   const list = (operation: ListOperation) => readResult(scope, { operation });
   const removeQueue = async function* (queue: string): AsyncGenerator<number, void> {
     if (covered !== null) return yield await removeQueueIfUnchanged(send, queue, covered);
-    for await (const step of removeQueueInSteps(removalRequests({ read: send, send }), queue)) {
+    for await (const step of removeQueueInSteps(
+      libraryCallsOf((request) => execute(scope, request)).removalRequests(),
+      queue,
+    )) {
       ({ revision } = step);
       yield step.keys;
     }
@@ -236,10 +239,12 @@ async function deleteLargeRange(scope: OperationScope, range: KeyRange): Promise
       if (messages.isTerminal && keys % progressKeys < part)
         await messages.printLine(`${keys} keys deleted so far`);
     }
-  } catch (error) {
+  } catch (thrown) {
+    const error = toCommandError(thrown);
     if (keys === 0) throw error;
     const effect = `${pluralize(keys, "key")} already deleted in earlier steps; run the same command again to delete the rest`;
-    if (error instanceof OperatorError) throw new OperatorError({ ...error.details, effect });
+    if (error instanceof OperatorError)
+      throw new OperatorError({ ...error.details, applied: "yes", effect });
     await messages.printLine(effect);
     throw error;
   }

@@ -253,7 +253,7 @@ async function runBackup(
  * such writes and they cannot be saved. It is no error if the nodes have stopped too.
  */
 async function saveLastChanges(
-  { context, connection, timeoutMs }: OperationScope,
+  { context, connection, timeoutMs, changes }: OperationScope,
   stopped: Backup,
   { signal, ...options }: Omit<BackupOptions, "source"> & { readonly signal: AbortSignal },
 ): Promise<void> {
@@ -263,6 +263,7 @@ async function saveLastChanges(
     signal.aborted ? connection.interruptedBy() : null;
   const source = sourceOf({
     context,
+    changes,
     connection: { ...connection, interruptedBy },
     timeoutMs: lastReadMsOf(timeoutMs),
   });

@@ -26,6 +26,7 @@ import { command } from "../../../command.ts";
 import { escapeControl, shellQuote } from "../../../output/format-values.ts";
 import { columnsOf } from "../../../output/layout.ts";
 import { clientArgs } from "../context.ts";
+import { movingJobError } from "../library-calls.ts";
 import {
   countNames,
   formatGroup,
@@ -37,14 +38,7 @@ import {
   formatSuspects,
   withUserJson,
 } from "./format-jobs.ts";
-import {
-  explainFullStore,
-  groupOption,
-  movingJobError,
-  name,
-  printDone,
-  withQueue,
-} from "./queue-calls.ts";
+import { explainFullStore, groupOption, name, printDone, withQueue } from "./queue-calls.ts";
 
 const job = argument("Job id");
 

@@ -1,22 +1,18 @@
 /**
- * Helpers shared by the `client queue` commands. The helpers call the queue library, convert
- * library errors to command-line errors, and check that a queue exists.
+ * Helpers shared by the `client queue` commands. The helpers call the queue library, and check
+ * that a queue exists.
  */
 
 import { exitCodes, OperatorError } from "../../../../base/error.ts";
-import { forwardCode } from "../../../../base/error-codes.ts";
 import { findJsonError } from "../../../../base/json-text.ts";
-import type { Requests } from "../../../../library/calls.ts";
-import { BoatError } from "../../../../library/errors.ts";
-import { type KeyCalls, keyCallsOf } from "../../../../library/key-calls.ts";
+import type { KeyCalls } from "../../../../library/key-calls.ts";
 import { QueueAdmin } from "../../../../library/queue/queue-admin.ts";
-import { OutpacedError } from "../../../../library/queue-requests.ts";
 import { argument, isValidUtf8, option, text, type ValueType } from "../../../args/flag-values.ts";
-import { usageError } from "../../../args/usage-errors.ts";
 import type { CommandContext } from "../../../command.ts";
-import { formatAdviceFor } from "../../../output/format-error.ts";
+import { clusterFlags } from "../../../output/format-error.ts";
 import { escapeControl } from "../../../output/format-values.ts";
 import { type ClientFlags, withConnection } from "../context.ts";
+import { libraryCallsOf, toCommandError } from "../library-calls.ts";
 import { replyError } from "../request-errors.ts";
 import { VisibleReads } from "../visible-reads.ts";
 
@@ -32,55 +28,15 @@ export function withKeyCalls(
 ): Promise<void> {
   return withConnection(call, async (scope) => {
     const reads = new VisibleReads(scope);
-    const send: Requests["send"] = async (operation) => {
-      const result = await reads.execute({ operation });
-      if (operation.kind !== "txn" || result.reply.kind === "transacted") return result;
-      throw replyError({ operation, ...scope }, result.requestId, result.reply);
-    };
+    const calls = libraryCallsOf(async (request) => {
+      const result = await reads.execute(request);
+      if (request.operation.kind !== "txn" || result.reply.kind === "transacted") return result;
+      throw replyError({ ...request, ...scope }, result.requestId, result.reply);
+    });
     try {
-      await work(
-        keyCallsOf({ read: (operation, options) => send(operation, options), send }),
-        reads,
-      );
+      await work(calls, reads);
     } catch (error) {
-      if (!(error instanceof BoatError)) throw error;
-      const code = forwardCode(error.code);
-      const reason = error.message;
-      if (error instanceof OutpacedError)
-        throw new OperatorError({
-          code,
-          message: "the queue was not removed",
-          reason,
-          suggestions: ["stop the producers, then run the command again"],
-          exitCode: exitCodes.negative,
-          effect: "some of its jobs were deleted",
-        });
-      if (code === "conflict") throw movingJobError(reason, "then run the command again");
-      if (code === "group-full")
-        throw new OperatorError({
-          code,
-          message: "the job does not fit in its group",
-          reason,
-          suggestions: [],
-          exitCode: exitCodes.negative,
-          effect: "nothing was written",
-        });
-      if (code !== "revision-unavailable")
-        throw usageError({
-          code: "bad-value",
-          message: "invalid queue or job",
-          reason,
-          suggestions: code === "value-not-json" ? [] : [listSuggestion],
-        });
-      const message = "the jobs are changing too fast to be read at one revision";
-      throw new OperatorError({
-        code,
-        message,
-        reason,
-        suggestions: ["run the command again"],
-        exitCode: exitCodes.negative,
-        effect: "nothing to show",
-      });
+      throw toCommandError(error);
     }
   });
 }
@@ -89,9 +45,8 @@ export function withKeyCalls(
 export const explainFullStore =
   ({ args }: Call, admin: QueueAdmin) =>
   async (error: unknown): Promise<never> => {
-    if (!(error instanceof OperatorError) || error.details.code !== "store-full") throw error;
-    const advice = formatAdviceFor(await admin.adviceForFullStore(), args);
-    throw new OperatorError({ ...error.details, reason: error.details.reason + advice });
+    await admin.explainFullStore(error, () => clusterFlags("client queue", args));
+    throw error;
   };
 
 export const printDone = (
@@ -102,17 +57,6 @@ export const printDone = (
   output.print({
     text: () => `${output.colors.green("ok")}  ${done}`,
     json: () => ({ ok: true, ...fields }),
-  });
-
-/** Creates the error for a job whose state changed between two of the command's requests. */
-export const movingJobError = (reason: string, suggestion: string): OperatorError =>
-  new OperatorError({
-    code: "conflict",
-    message: "the job changed while the command was running",
-    reason,
-    suggestions: [suggestion],
-    exitCode: exitCodes.negative,
-    effect: "nothing was written",
   });
 
 const listSuggestion = { command: "client queue ls" };
