@@ -73,13 +73,13 @@ const interfaces: Record<string, string> = {
     format1-journal format1-snapshot format1-store`,
   client: `address-book call client-core denial failure locks/lease-renewals locks/lease-renewer
     locks/lock-client locks/lock-holder locks/lock-queue locks/queue-follower locks/withdrawal
-    nodes own-key pages request restore-mark status/cluster-activity status/cluster-clocks
-    status/cluster-space status/cluster-status status/format-nodes status/node-status
-    status/store-parts stores/known-store stores/store-conflict stores/store-facts
-    stores/store-verdict timing watches/watch watches/watch-cursor watches/watches window/backlog
-    window/call-window window/guards`,
+    nodes own-key pages request restore-mark status/format-nodes status/node-status
+    stores/known-store stores/store-conflict stores/store-facts stores/store-verdict timing
+    watches/watch watches/watch-cursor watches/watches window/backlog window/call-window
+    window/guards`,
   diagnostics: `cluster-level diagnosis health-checks held-back-clients limit-warnings metrics
-    quorum-problems slow-followers slow-leader`,
+    quorum-problems reports/cluster-activity reports/cluster-clocks reports/cluster-space
+    reports/cluster-status reports/store-parts slow-followers slow-leader`,
   simulator: "cluster network server",
   platform: shared,
   connection: `client cluster-observer cluster-search cluster-start cluster-survey connection

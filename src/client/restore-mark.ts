@@ -8,8 +8,8 @@ import type { SuggestedCommand } from "../base/command-line.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { isUint48, type Revision, type StoreId } from "../base/ids.ts";
 import { parseJson } from "../base/json-text.ts";
-import { mostUpToDate } from "./status/cluster-status.ts";
 import type { NodeStatus } from "./status/node-status.ts";
+import { mostUpToDate } from "./status/node-status.ts";
 
 /**
  * The ways in which a store can be related to the backup when a restore begins:

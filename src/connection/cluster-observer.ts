@@ -7,14 +7,13 @@ import { type Address, addressesEqual, formatAddress } from "../base/address.ts"
 import { idLimits, logIndex, type Millis, millis } from "../base/ids.ts";
 import { AddressBook, type AddressEntry, type NodeAddress } from "../client/address-book.ts";
 import { formatReachability } from "../client/request.ts";
-import { type FeedMessage, NodeActivityReader } from "../client/status/cluster-activity.ts";
+import { mostUpToDate, type NodeStatus, parseNodeStatus } from "../client/status/node-status.ts";
+import { type FeedMessage, NodeActivityReader } from "../diagnostics/reports/cluster-activity.ts";
 import {
   combineStatuses,
-  mostUpToDate,
   type NodeTarget,
   unresolvedError,
-} from "../client/status/cluster-status.ts";
-import { type NodeStatus, parseNodeStatus } from "../client/status/node-status.ts";
+} from "../diagnostics/reports/cluster-status.ts";
 import type { RoleKeys } from "../protocol/encryption.ts";
 import type { ClientMachine } from "./client.ts";
 import { askGateways } from "./cluster-search.ts";

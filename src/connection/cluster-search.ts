@@ -15,7 +15,7 @@ import { errorMessage, exitCodes, OperatorError } from "../base/error.ts";
 import { isNodeId } from "../base/ids.ts";
 import { defaultDatagramBytes } from "../base/network.ts";
 import { errorTable } from "../client/failure.ts";
-import type { NodeTarget } from "../client/status/cluster-status.ts";
+import type { NodeTarget } from "../diagnostics/reports/cluster-status.ts";
 import { loopbackHost } from "../platform/local-hosts.ts";
 import { resolveAddress } from "../platform/resolve-host.ts";
 import { sleep } from "../platform/sleep.ts";

@@ -4,14 +4,14 @@
  * `queryCluster` asks for the status, and `ClusterObserver` for the recent activity.
  */
 import { type Address, addressesEqual, formatAddress, isNumericHost } from "../base/address.ts";
+import { clientLimits } from "../client/timing.ts";
 import {
   hasOtherStore,
   type NodeStatusReport,
   type NodeTarget,
   unaskedMembers,
   withMemberIds,
-} from "../client/status/cluster-status.ts";
-import { clientLimits } from "../client/timing.ts";
+} from "../diagnostics/reports/cluster-status.ts";
 import { isMissingLoopback } from "../platform/local-hosts.ts";
 import { HostResolver } from "../platform/resolve-host.ts";
 import { type ClientMachine, realMachine } from "./client.ts";

@@ -13,6 +13,7 @@ import {
   type NodeResponse,
   type Reachability,
 } from "../client/request.ts";
+import { clientLimits } from "../client/timing.ts";
 import {
   type ClusterStatus,
   clusterStatus,
@@ -21,8 +22,7 @@ import {
   type NodeTarget,
   type StatusResult,
   toNodeStatusReport,
-} from "../client/status/cluster-status.ts";
-import { clientLimits } from "../client/timing.ts";
+} from "../diagnostics/reports/cluster-status.ts";
 import { sleep } from "../platform/sleep.ts";
 import type {
   AdminCommand,

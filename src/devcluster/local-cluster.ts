@@ -9,14 +9,11 @@ import { type Address, formatAddress } from "../base/address.ts";
 import { must, unreachable } from "../base/assert.ts";
 import { exitCodes, OperatorError } from "../base/error.ts";
 import { type NodeId, nodeId } from "../base/ids.ts";
-import {
-  type ClusterStatus,
-  clusterStatus,
-  mostUpToDate,
-} from "../client/status/cluster-status.ts";
+import { mostUpToDate } from "../client/status/node-status.ts";
 import { wallClock } from "../connection/cluster-observer.ts";
 import { queryCluster, runAdminRequest } from "../connection/node-client.ts";
 import { clusterLevel } from "../diagnostics/cluster-level.ts";
+import { type ClusterStatus, clusterStatus } from "../diagnostics/reports/cluster-status.ts";
 import {
   type Faults,
   findChange,

@@ -4,9 +4,9 @@
  */
 
 import { type FeatureLevel, featureLevel } from "../base/ids.ts";
-import { mostUpToDate } from "../client/status/cluster-status.ts";
 import { formatNodes } from "../client/status/format-nodes.ts";
 import type { NodeStatus } from "../client/status/node-status.ts";
+import { mostUpToDate } from "../client/status/node-status.ts";
 import { cacheLevel, latestLevel } from "../machine/feature-level.ts";
 import { cachesPrefix } from "../operations/cache-keys.ts";
 import { channelsPrefix } from "../operations/channel-keys.ts";

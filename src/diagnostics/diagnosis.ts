@@ -6,14 +6,6 @@
 import { formatAddress } from "../base/address.ts";
 import { noStore } from "../base/ids.ts";
 import { explainRestore } from "../client/restore-mark.ts";
-import { type FeedMessage, statusOf } from "../client/status/cluster-activity.ts";
-import { explainSkews } from "../client/status/cluster-clocks.ts";
-import { type ClusterSpace, clusterSpace, formatUsage } from "../client/status/cluster-space.ts";
-import {
-  combineStatuses,
-  type NodeStatusReport,
-  unreachedLeader,
-} from "../client/status/cluster-status.ts";
 import { formatNodes } from "../client/status/format-nodes.ts";
 import type { NodeStatus } from "../client/status/node-status.ts";
 import { formatConflict } from "../client/stores/store-conflict.ts";
@@ -26,6 +18,14 @@ import { findDueUpgrade } from "./cluster-level.ts";
 import { failedChecks, formatFailedCheck, formatRemovedNode } from "./health-checks.ts";
 import { clusterLimits, formatClusterLimit, nearLimits } from "./limit-warnings.ts";
 import { findQuorumProblems, formatQuorumProblem } from "./quorum-problems.ts";
+import { type FeedMessage, statusOf } from "./reports/cluster-activity.ts";
+import { explainSkews } from "./reports/cluster-clocks.ts";
+import { type ClusterSpace, clusterSpace, formatUsage } from "./reports/cluster-space.ts";
+import {
+  combineStatuses,
+  type NodeStatusReport,
+  unreachedLeader,
+} from "./reports/cluster-status.ts";
 import { findSlowLeader, formatSlowLeader, meanMs } from "./slow-leader.ts";
 
 export type Diagnosis = {

@@ -5,9 +5,10 @@
  * requests. Restarting a node does not help a cluster without a leader, so `/livez` does not check
  * for a leader.
  */
-import { type FeedMessage, statusOf } from "../client/status/cluster-activity.ts";
+
 import type { NodeStatus } from "../client/status/node-status.ts";
 import { floorLevel } from "../machine/feature-level.ts";
+import { type FeedMessage, statusOf } from "./reports/cluster-activity.ts";
 
 const removedProblem = "it was removed from the cluster";
 

@@ -1,6 +1,7 @@
 /** Reads the clients that were recently held back from the nodes' statuses. */
-import { type FeedMessage, statusOf } from "../client/status/cluster-activity.ts";
+
 import type { HeldBackClient } from "../machine/held-back.ts";
+import { type FeedMessage, statusOf } from "./reports/cluster-activity.ts";
 
 export const findHeldBackClients = (messages: readonly FeedMessage[]): readonly HeldBackClient[] =>
   messages.flatMap((message) => {

@@ -3,8 +3,8 @@
  * `doctor` and the web UI warn when a limit is almost reached.
  */
 
-import { mostUpToDate } from "../client/status/cluster-status.ts";
 import type { NodeStatus } from "../client/status/node-status.ts";
+import { mostUpToDate } from "../client/status/node-status.ts";
 import { formatLimitUse, isNearLimit, type LimitUse, limitKind } from "../machine/shared-limits.ts";
 
 /** The usage of one limit, along with the ID of the node that reported it. */

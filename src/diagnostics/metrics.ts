@@ -7,8 +7,6 @@
  * docs/reference/etcd-api.md).
  */
 import { escapeTerminalControls } from "../base/safe-message.ts";
-import type { FeedMessage } from "../client/status/cluster-activity.ts";
-import { clusterSpace } from "../client/status/cluster-space.ts";
 import { type NodeStatus, parseNodeStatus } from "../client/status/node-status.ts";
 import { quotaBytesOf } from "../machine/quota.ts";
 import { isNearLimit, type LimitUse } from "../machine/shared-limits.ts";
@@ -18,6 +16,8 @@ import {
   type LinkReport,
   type NodeActivity,
 } from "../protocol/activity.ts";
+import type { FeedMessage } from "./reports/cluster-activity.ts";
+import { clusterSpace } from "./reports/cluster-space.ts";
 
 type Labels = Readonly<Record<string, string | number>>;
 type Sample = { readonly labels?: Labels; readonly value: number };

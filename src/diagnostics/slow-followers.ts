@@ -1,6 +1,7 @@
 /** Reads the followers that cannot catch up from the leader's status. */
-import { type FeedMessage, statusOf } from "../client/status/cluster-activity.ts";
+
 import type { SlowFollower } from "../machine/slowdown.ts";
+import { type FeedMessage, statusOf } from "./reports/cluster-activity.ts";
 
 export const findSlowFollowers = (messages: readonly FeedMessage[]): readonly SlowFollower[] =>
   messages.flatMap((message) => {

@@ -3,8 +3,8 @@
  * advice, and does not change the state of the diagnosis.
  */
 
-import { type FeedMessage, statusOf } from "../client/status/cluster-activity.ts";
 import type { Durations, NodeActivity } from "../protocol/activity.ts";
+import { type FeedMessage, statusOf } from "./reports/cluster-activity.ts";
 
 const limits = {
   commitMsMin: 250,

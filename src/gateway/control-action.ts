@@ -3,7 +3,7 @@
  * the gateway executes them, and reports the faults that result.
  */
 import { isNodeId, type NodeId } from "../base/ids.ts";
-import type { FeedMessage } from "../client/status/cluster-activity.ts";
+import type { FeedMessage } from "../diagnostics/reports/cluster-activity.ts";
 
 const nodeActions = ["kill", "stop", "restart", "pause", "resume"] as const;
 export type NodeAction = (typeof nodeActions)[number];

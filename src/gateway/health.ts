@@ -1,6 +1,7 @@
 /** Builds the responses for `/livez` and `/readyz`, in the format that Kubernetes and etcd use. */
-import type { FeedMessage } from "../client/status/cluster-activity.ts";
+
 import { reportChecks, reportHealth } from "../diagnostics/health-checks.ts";
+import type { FeedMessage } from "../diagnostics/reports/cluster-activity.ts";
 
 export type HealthPath = "/livez" | "/readyz";
 

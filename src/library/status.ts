@@ -1,9 +1,9 @@
 /** Implements `Boat.status` and defines its public result types. */
 
 import { formatAddress } from "../base/address.ts";
-import { type ClusterSpace, clusterSpace } from "../client/status/cluster-space.ts";
 import type { ClientTarget } from "../connection/client.ts";
 import { queryCluster } from "../connection/node-client.ts";
+import { type ClusterSpace, clusterSpace } from "../diagnostics/reports/cluster-space.ts";
 
 /**
  * The status that a node reports about itself. If the node does not respond, `role` and `applied`

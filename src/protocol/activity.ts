@@ -5,7 +5,7 @@
  *
  * All times are in milliseconds on the node's monotonic clock. A response includes the node's
  * current time, so that times from different nodes can be compared (see
- * client/status/cluster-activity.ts).
+ * diagnostics/reports/cluster-activity.ts).
  */
 import type { Millis } from "../base/ids.ts";
 import { nodeEventCodes } from "../base/node-event.ts";

@@ -4,8 +4,8 @@
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
-import type { FeedMessage } from "../../src/client/status/cluster-activity.ts";
 import { readClusterFile } from "../../src/devcluster/cluster-file.ts";
+import type { FeedMessage } from "../../src/diagnostics/reports/cluster-activity.ts";
 import { getOperation, type Operation, putOperation } from "../../src/operations/command.ts";
 import { operationSchema, replySchema } from "../../src/operations/encoding.ts";
 import { freePorts } from "../support/harness/ports.ts";

@@ -2,7 +2,7 @@
 import { exitCodes, OperatorError } from "../../base/error.ts";
 import { formatInterval } from "../../client/denial.ts";
 import { parseRestoreMark, restoreIncompleteError } from "../../client/restore-mark.ts";
-import type { ClusterSpace } from "../../client/status/cluster-space.ts";
+import type { ClusterSpace } from "../../diagnostics/reports/cluster-space.ts";
 import { keyInterval } from "../../operations/rights.ts";
 import type { Loaded } from "../load.ts";
 import { storeWord } from "../stores.ts";

@@ -2,9 +2,10 @@
  * Predicts the quota that a cluster has while it is marked as being restored. That quota is larger
  * than the usual one if the nodes have a fallback capacity (store/facts/fallback-capacity.ts).
  */
-import { type ClusterSpace, clusterSpace } from "../../client/status/cluster-space.ts";
-import { mostUpToDate } from "../../client/status/cluster-status.ts";
+
 import type { NodeStatus } from "../../client/status/node-status.ts";
+import { mostUpToDate } from "../../client/status/node-status.ts";
+import { type ClusterSpace, clusterSpace } from "../../diagnostics/reports/cluster-space.ts";
 import { sleep } from "../../platform/sleep.ts";
 import type { Destination } from "../destination.ts";
 

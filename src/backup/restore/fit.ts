@@ -1,7 +1,7 @@
 /**
  * Predicts the size of the store after a restore, as the quota counts it (store/space/usage.ts).
  */
-import type { ClusterSpace } from "../../client/status/cluster-space.ts";
+import type { ClusterSpace } from "../../diagnostics/reports/cluster-space.ts";
 import { type KeyVersion, type LeaseId, noLease } from "../../operations/command.ts";
 import { isWindowKey } from "../../operations/counter-keys.ts";
 import { reserveBytesOf } from "../../operations/limits.ts";

@@ -1,7 +1,7 @@
 /** Checks, before a restore writes anything, that the restored store fits into the quota. */
 import { formatBytes } from "../../base/byte-size.ts";
-import { type ClusterSpace, clusterSpace } from "../../client/status/cluster-space.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
+import { type ClusterSpace, clusterSpace } from "../../diagnostics/reports/cluster-space.ts";
 import type { LeaseId } from "../../operations/command.ts";
 import { compareKeys } from "../difference.ts";
 import { UnknownTtls } from "../key-copy.ts";

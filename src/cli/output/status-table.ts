@@ -4,11 +4,7 @@ import { formatAddress } from "../../base/address.ts";
 import { formatBytes } from "../../base/byte-size.ts";
 import { formatClusterId, type NodeId } from "../../base/ids.ts";
 import { restoreMarkOf } from "../../client/restore-mark.ts";
-import { type ClusterSpace, clusterSpace, formatTotal } from "../../client/status/cluster-space.ts";
-import type { ClusterStatus, NodeStatusReport } from "../../client/status/cluster-status.ts";
-import { unreachedLeader } from "../../client/status/cluster-status.ts";
 import type { ReportedMembers } from "../../client/status/node-status.ts";
-import { listParts } from "../../client/status/store-parts.ts";
 import { conflictJson, formatConflict, storeIdJson } from "../../client/stores/store-conflict.ts";
 import { findSplit, type StoreFacts } from "../../client/stores/store-facts.ts";
 import { hasDisplacedMember } from "../../client/stores/store-verdict.ts";
@@ -20,6 +16,14 @@ import {
   formatQuorumProblem,
   type QuorumProblem,
 } from "../../diagnostics/quorum-problems.ts";
+import {
+  type ClusterSpace,
+  clusterSpace,
+  formatTotal,
+} from "../../diagnostics/reports/cluster-space.ts";
+import type { ClusterStatus, NodeStatusReport } from "../../diagnostics/reports/cluster-status.ts";
+import { unreachedLeader } from "../../diagnostics/reports/cluster-status.ts";
+import { listParts } from "../../diagnostics/reports/store-parts.ts";
 import { combineLostCommits, type LostCommits } from "../../protocol/lost-commits.ts";
 import type { TargetFlags } from "../args/target.ts";
 import { withClusterFlags } from "./format-error.ts";

@@ -1,11 +1,6 @@
 /** The warnings and notes that both `status` and `doctor` print, as lines of text and as JSON. */
 
 import { explainRestore, parseRestoreMark } from "../../client/restore-mark.ts";
-import {
-  type ClusterSpace,
-  formatLargest,
-  formatUsage,
-} from "../../client/status/cluster-space.ts";
 import { type ClusterLevel, formatLevelNote, heldBackBy } from "../../diagnostics/cluster-level.ts";
 import { formatSpaceAdvice } from "../../diagnostics/diagnosis.ts";
 import {
@@ -13,6 +8,11 @@ import {
   formatClusterLimit,
   nearLimits,
 } from "../../diagnostics/limit-warnings.ts";
+import {
+  type ClusterSpace,
+  formatLargest,
+  formatUsage,
+} from "../../diagnostics/reports/cluster-space.ts";
 import { isNearLimit, limitKind, remedyOf } from "../../machine/shared-limits.ts";
 import {
   explainLostCommits,

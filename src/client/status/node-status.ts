@@ -132,3 +132,16 @@ export function parseNodeStatus(text: string): NodeStatus | null {
     isCatchingUp: fields.isCatchingUp || fields.receivingSnapshot !== undefined,
   };
 }
+
+/**
+ * Returns the status of the leader with the highest term or, if there is no leader, of the node
+ * with the highest commit index.
+ */
+export const mostUpToDate = (statuses: readonly NodeStatus[]): NodeStatus | null =>
+  statuses.reduce<NodeStatus | null>((best, next) => {
+    if (best === null) return next;
+    const isLeader = next.role === "leader";
+    const isBestLeader = best.role === "leader";
+    if (isLeader !== isBestLeader) return isLeader ? next : best;
+    return (isLeader ? next.term > best.term : next.commit > best.commit) ? next : best;
+  }, null);

@@ -16,8 +16,7 @@ import {
 } from "../../base/address.ts";
 import { addMs } from "../../base/ids.ts";
 import type { NodeAddress } from "../../client/nodes.ts";
-import { mostUpToDate } from "../../client/status/cluster-status.ts";
-import { type NodeStatus, parseNodeStatus } from "../../client/status/node-status.ts";
+import { mostUpToDate, type NodeStatus, parseNodeStatus } from "../../client/status/node-status.ts";
 import { EtcdError, etcdError } from "./errors.ts";
 import type { Member } from "./messages.ts";
 import type { EtcdStore } from "./store.ts";

@@ -2,8 +2,8 @@
 
 import { emptyBytes } from "../../base/bytes.ts";
 import { isNodeId } from "../../base/ids.ts";
-import type { FeedMessage } from "../../client/status/cluster-activity.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
+import type { FeedMessage } from "../../diagnostics/reports/cluster-activity.ts";
 import type { UserChange } from "../../operations/user-commands.ts";
 import type { ControlAction } from "../control-action.ts";
 import * as auth from "./auth/auth.ts";

@@ -5,10 +5,10 @@
 
 import { formatAddress } from "../../base/address.ts";
 import { describeValue } from "../../base/describe-value.ts";
-import type { FeedMessage } from "../../client/status/cluster-activity.ts";
 import { ClusterObserver } from "../../connection/cluster-observer.ts";
 import { reportHealth } from "../../diagnostics/health-checks.ts";
 import { formatBackupMetrics, formatMetrics } from "../../diagnostics/metrics.ts";
+import type { FeedMessage } from "../../diagnostics/reports/cluster-activity.ts";
 import { untilAborted } from "../abort.ts";
 import { checkOptions, fieldError } from "../arguments.ts";
 import { abortError, type CallOptions, type Calls, callOptions } from "../calls.ts";

@@ -17,7 +17,7 @@ export type SizesOperation = {
 
 /**
  * The number and total size of the keys under a prefix. `bytes` is measured as for the store's
- * quota, without the overhead that belongs to no key (client/status/store-parts.ts).
+ * quota, without the overhead that belongs to no key (diagnostics/reports/store-parts.ts).
  */
 export type PrefixSize = { readonly prefix: string; readonly keys: number; readonly bytes: number };
 

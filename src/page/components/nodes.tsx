@@ -4,8 +4,8 @@
  */
 
 import { useEffect, useRef, useState } from "preact/hooks";
-import { statusOf } from "../../client/status/cluster-activity.ts";
 import { clusterLevel, formatLevelNote } from "../../diagnostics/cluster-level.ts";
+import { statusOf } from "../../diagnostics/reports/cluster-activity.ts";
 import { formatNodes, formatNumber } from "../format.ts";
 import type { NodeView } from "../model/cluster-view.ts";
 import { electionTimerAt } from "../model/election-timer.ts";

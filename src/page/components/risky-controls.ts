@@ -2,8 +2,9 @@
  * Runs the actions that inject failures. On a real cluster, the web UI asks for confirmation before
  * killing the leader or doing anything that would lose the quorum.
  */
-import { statusOf } from "../../client/status/cluster-activity.ts";
-import { mostUpToDate } from "../../client/status/cluster-status.ts";
+
+import { mostUpToDate } from "../../client/status/node-status.ts";
+import { statusOf } from "../../diagnostics/reports/cluster-activity.ts";
 import { linkName, type Premise } from "../../gateway/control-action.ts";
 import { clusterAt, majorityOf } from "../model/cluster-view.ts";
 import { hasQuorum, linkState } from "../model/link-state.ts";

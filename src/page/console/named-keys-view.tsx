@@ -5,12 +5,12 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { formatInterval } from "../../client/denial.ts";
-import { statusOf } from "../../client/status/cluster-activity.ts";
 import {
   findPrefixMistake,
   readPrincipalsPage,
   revokeNamedKeyById,
 } from "../../connection/named-keys.ts";
+import { statusOf } from "../../diagnostics/reports/cluster-activity.ts";
 import type { ListedPrincipal, NamedKey } from "../../operations/access-commands.ts";
 import { type Grant, prefixOfInterval } from "../../operations/rights.ts";
 import { formatKeyId } from "../../protocol/encryption.ts";

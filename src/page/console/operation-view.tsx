@@ -4,12 +4,12 @@
  */
 import { formatAddress } from "../../base/address.ts";
 import { formatBytes } from "../../base/byte-size.ts";
-import { type FeedMessage, statusOf } from "../../client/status/cluster-activity.ts";
-import { mostUpToDate } from "../../client/status/cluster-status.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
-import { storeSizeOf } from "../../client/status/store-parts.ts";
+import { mostUpToDate } from "../../client/status/node-status.ts";
 import { clusterLevel, formatLevelNote } from "../../diagnostics/cluster-level.ts";
 import { uptimeMs } from "../../diagnostics/diagnosis.ts";
+import { type FeedMessage, statusOf } from "../../diagnostics/reports/cluster-activity.ts";
+import { storeSizeOf } from "../../diagnostics/reports/store-parts.ts";
 import { isNearLimit } from "../../machine/shared-limits.ts";
 import { WithCommands } from "../components/stored-text.tsx";
 import { formatCount, formatNumber, formatSpan } from "../format.ts";

@@ -1,16 +1,16 @@
 /** Shows how much of its quota the store uses, and what to do if the store is nearly full. */
 import { formatBytes } from "../../base/byte-size.ts";
-import { statusOf } from "../../client/status/cluster-activity.ts";
+import type { NodeStatus } from "../../client/status/node-status.ts";
+import { formatSpaceAdvice } from "../../diagnostics/diagnosis.ts";
+import { statusOf } from "../../diagnostics/reports/cluster-activity.ts";
 import {
   type ClusterSpace,
   clusterSpace,
   formatLargest,
   formatTotal,
   formatUsage,
-} from "../../client/status/cluster-space.ts";
-import type { NodeStatus } from "../../client/status/node-status.ts";
-import { listParts } from "../../client/status/store-parts.ts";
-import { formatSpaceAdvice } from "../../diagnostics/diagnosis.ts";
+} from "../../diagnostics/reports/cluster-space.ts";
+import { listParts } from "../../diagnostics/reports/store-parts.ts";
 import { remedyOf, type TopUser } from "../../machine/shared-limits.ts";
 import { Name, WithCommands } from "../components/stored-text.tsx";
 import { formatCount, formatNodes, toKey } from "../format.ts";

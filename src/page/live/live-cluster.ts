@@ -3,10 +3,10 @@
 import { dataFlag, remoteFlags } from "../../base/data-flag.ts";
 import { errorMessage } from "../../base/error.ts";
 import { noStore, type StoreId } from "../../base/ids.ts";
-import { type FeedMessage, statusOf } from "../../client/status/cluster-activity.ts";
 import type { ClientTarget } from "../../connection/client.ts";
 import { ClusterObserver } from "../../connection/cluster-observer.ts";
 import { withinRights } from "../../connection/visible-keys.ts";
+import { type FeedMessage, statusOf } from "../../diagnostics/reports/cluster-activity.ts";
 import type { FeedLine, Premise } from "../../gateway/control-action.ts";
 import type { Requests } from "../../library/calls.ts";
 import { BoatError, hasCode } from "../../library/errors.ts";

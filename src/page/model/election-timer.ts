@@ -1,6 +1,7 @@
 /** Computes how much time is left on a node's election timer. */
-import { statusOf } from "../../client/status/cluster-activity.ts";
+
 import { uptimeMs } from "../../diagnostics/diagnosis.ts";
+import { statusOf } from "../../diagnostics/reports/cluster-activity.ts";
 import type { NodeTrack } from "./recording.ts";
 
 export type ElectionTimer = { readonly remainingMs: number; readonly maxMs: number };

@@ -2,8 +2,9 @@
  * Computes the cluster's health at a given time. The full diagnosis needs the nodes' messages, which
  * are sampled twice a second while the web UI is open. At other times, only events are known.
  */
-import type { FeedMessage } from "../../client/status/cluster-activity.ts";
+
 import { type Diagnosis, diagnoseCluster } from "../../diagnostics/diagnosis.ts";
+import type { FeedMessage } from "../../diagnostics/reports/cluster-activity.ts";
 import { formatNodes } from "../format.ts";
 import { type ClusterView, majorityOf } from "./cluster-view.ts";
 import { describeCuts } from "./link-state.ts";

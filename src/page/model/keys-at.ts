@@ -1,7 +1,7 @@
 /** Reads the store's keys as they were at an earlier time. */
 
 import { noRevision, type Revision, revision } from "../../base/ids.ts";
-import { statusOf } from "../../client/status/cluster-activity.ts";
+import { statusOf } from "../../diagnostics/reports/cluster-activity.ts";
 import type { ReplyOf } from "../../operations/results.ts";
 import { listPage, type Read } from "./reader.ts";
 import type { Recording } from "./recording.ts";

@@ -3,7 +3,7 @@
  * Each view is computed from the recording and a timestamp, so the same code displays both the
  * present and the past.
  */
-import type { FeedMessage } from "../../client/status/cluster-activity.ts";
+import type { FeedMessage } from "../../diagnostics/reports/cluster-activity.ts";
 import type { Faults } from "../../gateway/control-action.ts";
 import type { ActivityEvent, RecentEntry } from "../../protocol/activity.ts";
 

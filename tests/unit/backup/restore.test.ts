@@ -12,7 +12,7 @@ import { AccessReader } from "../../../src/backup/saved-access.ts";
 import { BackupSource } from "../../../src/backup/source.ts";
 import { formatBytes } from "../../../src/base/byte-size.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import * as spaces from "../../../src/client/status/cluster-space.ts";
+import * as spaces from "../../../src/diagnostics/reports/cluster-space.ts";
 import {
   attachedKeyBytes,
   itemBytesBy,

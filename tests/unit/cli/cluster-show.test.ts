@@ -7,7 +7,7 @@ import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { formatSnapshot } from "../../../src/cli/output/node-snapshot.ts";
 import { chooseColors, noColors } from "../../../src/cli/output/output.ts";
 import { runCommandLine } from "../../../src/cli/run.ts";
-import type { StatusResult } from "../../../src/client/status/cluster-status.ts";
+import type { StatusResult } from "../../../src/diagnostics/reports/cluster-status.ts";
 import { TextSink } from "./support.ts";
 
 const common =

@@ -1,7 +1,7 @@
 /** Tests the `cluster up` dashboard on a fake terminal. */
 import { afterEach, expect, test } from "bun:test";
 import { Dashboard } from "../../../src/cli/commands/cluster/dashboard.ts";
-import { clusterStatus } from "../../../src/client/status/cluster-status.ts";
+import { clusterStatus } from "../../../src/diagnostics/reports/cluster-status.ts";
 import { restoreStubs, settle, stub } from "../../support/harness/stubs.ts";
 
 const { setRawMode } = process.stdin;

@@ -5,8 +5,8 @@ import { afterAll, expect, spyOn, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
-import { clusterStatus } from "../../../src/client/status/cluster-status.ts";
 import * as nodeClient from "../../../src/connection/node-client.ts";
+import { clusterStatus } from "../../../src/diagnostics/reports/cluster-status.ts";
 import { client, FakeCluster } from "./client-support.ts";
 import { runArgv } from "./support.ts";
 

@@ -26,7 +26,6 @@ import {
 import { createEventPrinter, formatEvent } from "../../../src/cli/commands/cluster/events.ts";
 import { rootCommand } from "../../../src/cli/commands/root.ts";
 import { noColors, Output } from "../../../src/cli/output/output.ts";
-import { clusterStatus } from "../../../src/client/status/cluster-status.ts";
 import {
   type ClusterFile,
   clusterFilePath,
@@ -48,6 +47,7 @@ import {
   rotateLog,
 } from "../../../src/devcluster/node-process.ts";
 import type { SupervisedNode } from "../../../src/devcluster/supervisor.ts";
+import { clusterStatus } from "../../../src/diagnostics/reports/cluster-status.ts";
 import { posixTest } from "../../support/harness/skip.ts";
 import { runArgv } from "./support.ts";
 

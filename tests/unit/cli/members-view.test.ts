@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { nodeId } from "../../../src/base/ids.ts";
 import { formatJoinProgress } from "../../../src/cli/commands/cluster/members.ts";
-import type { ClusterStatus } from "../../../src/client/status/cluster-status.ts";
 import type { ReportedMembers } from "../../../src/client/status/node-status.ts";
+import type { ClusterStatus } from "../../../src/diagnostics/reports/cluster-status.ts";
 
 const status = (members: Partial<ReportedMembers>): ClusterStatus => ({
   ...{ cluster: 1, leader: nodeId(1), term: 1, quorum: "yes" as const, nodes: [] },

@@ -8,13 +8,13 @@ import { nodeId } from "../../../src/base/ids.ts";
 import { throwWithoutQuorum } from "../../../src/cli/commands/cluster/status-errors.ts";
 import { noColors } from "../../../src/cli/output/output.ts";
 import { statusResult } from "../../../src/cli/output/status-table.ts";
+import { parseNodeStatus, parseStoreStatus } from "../../../src/client/status/node-status.ts";
+import { queryCluster } from "../../../src/connection/node-client.ts";
 import {
   clusterStatus,
   type StatusResult,
   toNodeStatusReport,
-} from "../../../src/client/status/cluster-status.ts";
-import { parseNodeStatus, parseStoreStatus } from "../../../src/client/status/node-status.ts";
-import { queryCluster } from "../../../src/connection/node-client.ts";
+} from "../../../src/diagnostics/reports/cluster-status.ts";
 import { latestLevel } from "../../../src/machine/feature-level.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { fullStatus } from "../../../src/protocol/status.ts";

@@ -4,7 +4,7 @@
  */
 import { expect, test } from "bun:test";
 import { logIndex, millis } from "../../../src/base/ids.ts";
-import { NodeActivityReader } from "../../../src/client/status/cluster-activity.ts";
+import { NodeActivityReader } from "../../../src/diagnostics/reports/cluster-activity.ts";
 import type { NodeActivity } from "../../../src/protocol/activity.ts";
 import { activity as sample } from "../protocol/samples.ts";
 

@@ -1,6 +1,6 @@
 /** Tests how the quota is computed for a cluster that has not stored a quota yet. */
 import { expect, test } from "bun:test";
-import { clusterSpace } from "../../../src/client/status/cluster-space.ts";
+import { clusterSpace } from "../../../src/diagnostics/reports/cluster-space.ts";
 
 test("the smallest member determines the quota, and capacities are compared as numbers rather than strings", () => {
   const statusOf = (id: number, memoryBytes: number) => ({

@@ -3,10 +3,10 @@
  * tested on its own, at its threshold, and together with all less serious faults.
  */
 import { describe, expect, test } from "bun:test";
-import { clusterSpace, formatUsage } from "../../../src/client/status/cluster-space.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { diagnoseCluster, formatSpaceAdvice } from "../../../src/diagnostics/diagnosis.ts";
 import { failedChecks, formatFailedCheck } from "../../../src/diagnostics/health-checks.ts";
+import { clusterSpace, formatUsage } from "../../../src/diagnostics/reports/cluster-space.ts";
 
 /**
  * Returns the activity messages of a cluster of `size` nodes. Each fault is a function that

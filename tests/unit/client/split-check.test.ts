@@ -2,12 +2,12 @@
 import { expect, test } from "bun:test";
 import { distantPast, nodeId } from "../../../src/base/ids.ts";
 import { classifyResult } from "../../../src/client/failure.ts";
-import { combineStatuses } from "../../../src/client/status/cluster-status.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
 import { SplitCheck } from "../../../src/client/stores/split-check.ts";
 import { findSplit } from "../../../src/client/stores/store-facts.ts";
 import { queryCluster } from "../../../src/connection/node-client.ts";
 import { diagnoseCluster } from "../../../src/diagnostics/diagnosis.ts";
+import { combineStatuses } from "../../../src/diagnostics/reports/cluster-status.ts";
 import { wellKnownKeys } from "../../../src/protocol/encryption.ts";
 import { GrownCluster } from "../../support/harness/grown-cluster.ts";
 import { sampled } from "../../support/harness/sweep.ts";

@@ -5,12 +5,15 @@
 
 import { expect, test } from "bun:test";
 import {
-  combineStatuses,
   mostUpToDate,
+  parseNodeStatus,
+  parseStoreStatus,
+} from "../../../src/client/status/node-status.ts";
+import {
+  combineStatuses,
   toNodeStatusReport,
   unaskedMembers,
-} from "../../../src/client/status/cluster-status.ts";
-import { parseNodeStatus, parseStoreStatus } from "../../../src/client/status/node-status.ts";
+} from "../../../src/diagnostics/reports/cluster-status.ts";
 import { shortStatus } from "../../../src/protocol/status.ts";
 
 const needed = ["(role leader)", "(term 3)", "(commit 40)", "(log (last 42))"];

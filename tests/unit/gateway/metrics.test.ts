@@ -1,8 +1,8 @@
 /** Tests the Prometheus text format of the metrics, and the health checks. */
 import { expect, test } from "bun:test";
 import { millis } from "../../../src/base/ids.ts";
-import type { FeedMessage } from "../../../src/client/status/cluster-activity.ts";
 import { formatMetrics } from "../../../src/diagnostics/metrics.ts";
+import type { FeedMessage } from "../../../src/diagnostics/reports/cluster-activity.ts";
 import { healthResponse } from "../../../src/gateway/health.ts";
 import { activity } from "../protocol/samples.ts";
 

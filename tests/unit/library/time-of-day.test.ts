@@ -4,9 +4,12 @@
  */
 
 import { describe, expect, test } from "bun:test";
-import { statusOf } from "../../../src/client/status/cluster-activity.ts";
-import { explainClockJump, latestClockJump } from "../../../src/client/status/cluster-clocks.ts";
 import { diagnoseCluster } from "../../../src/diagnostics/diagnosis.ts";
+import { statusOf } from "../../../src/diagnostics/reports/cluster-activity.ts";
+import {
+  explainClockJump,
+  latestClockJump,
+} from "../../../src/diagnostics/reports/cluster-clocks.ts";
 import type { Scheduled } from "../../../src/index.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import { sampled } from "../../support/harness/sweep.ts";

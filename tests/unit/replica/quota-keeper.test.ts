@@ -5,8 +5,8 @@
 import { expect, test } from "bun:test";
 import { must } from "../../../src/base/assert.ts";
 import { featureLevel } from "../../../src/base/ids.ts";
-import { clusterSpace } from "../../../src/client/status/cluster-space.ts";
 import { parseNodeStatus } from "../../../src/client/status/node-status.ts";
+import { clusterSpace } from "../../../src/diagnostics/reports/cluster-space.ts";
 import { SimCluster } from "../../../src/simulator/cluster.ts";
 import { type SimServer, storeOf } from "../../../src/simulator/server.ts";
 import { diskSilenceMsMax } from "../../../src/store/facts/capacity.ts";

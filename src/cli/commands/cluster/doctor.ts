@@ -10,19 +10,8 @@ import { type ExitCode, exitCodes, type OperatorError } from "../../../base/erro
 import type { NodeId } from "../../../base/ids.ts";
 import { noStore } from "../../../base/ids.ts";
 import { restoreMarkOf } from "../../../client/restore-mark.ts";
-import { type FeedMessage, statusOf } from "../../../client/status/cluster-activity.ts";
-import {
-  explainClockJump,
-  explainSkews,
-  latestClockJump,
-} from "../../../client/status/cluster-clocks.ts";
-import { clusterSpace } from "../../../client/status/cluster-space.ts";
-import {
-  type ClusterStatus,
-  mostUpToDate,
-  unresolvedError,
-} from "../../../client/status/cluster-status.ts";
 import type { NodeStatus } from "../../../client/status/node-status.ts";
+import { mostUpToDate } from "../../../client/status/node-status.ts";
 import { conflictJson, formatConflict } from "../../../client/stores/store-conflict.ts";
 import { ClusterObserver } from "../../../connection/cluster-observer.ts";
 import { queryCluster } from "../../../connection/node-client.ts";
@@ -32,6 +21,17 @@ import { type Diagnosis, diagnoseCluster, loneNodeLines } from "../../../diagnos
 import { failedChecks, formatFailedCheck } from "../../../diagnostics/health-checks.ts";
 import { findHeldBackClients } from "../../../diagnostics/held-back-clients.ts";
 import { clusterLimits } from "../../../diagnostics/limit-warnings.ts";
+import { type FeedMessage, statusOf } from "../../../diagnostics/reports/cluster-activity.ts";
+import {
+  explainClockJump,
+  explainSkews,
+  latestClockJump,
+} from "../../../diagnostics/reports/cluster-clocks.ts";
+import { clusterSpace } from "../../../diagnostics/reports/cluster-space.ts";
+import {
+  type ClusterStatus,
+  unresolvedError,
+} from "../../../diagnostics/reports/cluster-status.ts";
 import { findSlowFollowers } from "../../../diagnostics/slow-followers.ts";
 import { findSlowLeader, formatSlowLeader } from "../../../diagnostics/slow-leader.ts";
 import { noSuspects } from "../../../library/queue/queue-admin.ts";

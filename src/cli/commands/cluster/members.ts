@@ -9,7 +9,6 @@ import { must } from "../../../base/assert.ts";
 import { joinOptions } from "../../../base/command-line.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import type { NodeId } from "../../../base/ids.ts";
-import type { ClusterStatus } from "../../../client/status/cluster-status.ts";
 import type { ReportedMembers } from "../../../client/status/node-status.ts";
 import {
   type AdminAction,
@@ -25,6 +24,7 @@ import {
   type ControlRequest,
   callControl,
 } from "../../../devcluster/control.ts";
+import type { ClusterStatus } from "../../../diagnostics/reports/cluster-status.ts";
 import { refusalMessages } from "../../../node/join.ts";
 import type { AdminPendingReason } from "../../../protocol/admin-messages.ts";
 import { majority } from "../../../raft/quorum.ts";

@@ -14,7 +14,6 @@ import { exitCodes, OperatorError, type Suggestion } from "../../../base/error.t
 import type { NodeId } from "../../../base/ids.ts";
 import { pluralize } from "../../../base/plural.ts";
 import { otherSecretText } from "../../../client/request.ts";
-import type { ClusterStatus } from "../../../client/status/cluster-status.ts";
 import { readPrincipals } from "../../../connection/named-keys.ts";
 import {
   hasResponse,
@@ -22,6 +21,7 @@ import {
   queryCluster,
   queryPatiently,
 } from "../../../connection/node-client.ts";
+import type { ClusterStatus } from "../../../diagnostics/reports/cluster-status.ts";
 import { isPipedInput } from "../../../platform/input-file.ts";
 import {
   createSecret,

@@ -14,9 +14,12 @@ import {
   symbol,
   tagged,
 } from "../../../base/sexpr.ts";
-import type { ClusterStatus, NodeStatusReport } from "../../../client/status/cluster-status.ts";
 import { createEndpointResolver } from "../../../connection/cluster-survey.ts";
 import { queryCluster, StatusPoller } from "../../../connection/node-client.ts";
+import type {
+  ClusterStatus,
+  NodeStatusReport,
+} from "../../../diagnostics/reports/cluster-status.ts";
 import { flag, nodeOrLeader, optionalArgument } from "../../args/flag-values.ts";
 import { resolveTarget, type Target, targetArgs } from "../../args/target.ts";
 import { invalidValue } from "../../args/usage-errors.ts";

@@ -4,10 +4,10 @@ import { formatAddress } from "../../../base/address.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { errorTable } from "../../../client/failure.ts";
 import { otherSecretText } from "../../../client/request.ts";
-import type { ClusterStatus } from "../../../client/status/cluster-status.ts";
-import { mostUpToDate } from "../../../client/status/cluster-status.ts";
+import { mostUpToDate } from "../../../client/status/node-status.ts";
 import { adviseOnConflict, explainConflict } from "../../../client/stores/store-conflict.ts";
 import { hasDenied } from "../../../connection/node-client.ts";
+import type { ClusterStatus } from "../../../diagnostics/reports/cluster-status.ts";
 import { embeddedAdvice, type Target, udpAdvice } from "../../args/target.ts";
 import { splitOf, unreachedLeaderOf } from "../../output/status-table.ts";
 

@@ -5,7 +5,6 @@
 
 import { must } from "../../../base/assert.ts";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
-import type { ClusterStatus } from "../../../client/status/cluster-status.ts";
 import { queryPatiently } from "../../../connection/node-client.ts";
 import {
   type ClusterLevel,
@@ -13,6 +12,7 @@ import {
   reservedKeysReason,
   reservedKeysRemedy,
 } from "../../../diagnostics/cluster-level.ts";
+import type { ClusterStatus } from "../../../diagnostics/reports/cluster-status.ts";
 import { reservedPrefixes } from "../../../operations/rights.ts";
 import { resolveTarget } from "../../args/target.ts";
 import { command } from "../../command.ts";

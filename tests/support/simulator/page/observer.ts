@@ -1,7 +1,7 @@
 /**
  * Records a simulated cluster's activity for the web UI, like the activity feed of a real cluster.
  */
-import { NodeActivityReader } from "../../../../src/client/status/cluster-activity.ts";
+import { NodeActivityReader } from "../../../../src/diagnostics/reports/cluster-activity.ts";
 import type { Recording } from "../../../../src/page/model/recording.ts";
 import type { SimCluster } from "../../../../src/simulator/cluster.ts";
 import type { SimServer } from "../../../../src/simulator/server.ts";

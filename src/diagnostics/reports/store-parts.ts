@@ -5,9 +5,9 @@
  */
 
 import { pluralize } from "../../base/plural.ts";
+import type { NodeStatus } from "../../client/status/node-status.ts";
 import { queueRulesAt } from "../../operations/queues/queue-rules.ts";
 import { extraBytesOf, leaseBytes, sizeRulesAt } from "../../operations/sizes/size-rules.ts";
-import type { NodeStatus } from "./node-status.ts";
 
 /** Sizes in bytes. All parts except `overhead` add up to the total of `client du`. */
 export type StoreParts = {

@@ -4,6 +4,8 @@
  */
 
 import { formatBytes } from "../../base/byte-size.ts";
+import type { NodeStatus } from "../../client/status/node-status.ts";
+import { mostUpToDate } from "../../client/status/node-status.ts";
 import {
   quotaBytesOf,
   quotaWarningShare,
@@ -14,8 +16,6 @@ import {
 } from "../../machine/quota.ts";
 import type { TopUser } from "../../machine/shared-limits.ts";
 import type { SpaceBreakdown } from "../../protocol/status.ts";
-import { mostUpToDate } from "./cluster-status.ts";
-import type { NodeStatus } from "./node-status.ts";
 import { type StoreSize, storeSizeOf } from "./store-parts.ts";
 
 export type ClusterSpace = StoreSize & {

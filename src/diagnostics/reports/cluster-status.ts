@@ -1,13 +1,18 @@
 /**
- * Combines the statuses of individual nodes (see node-status.ts) into the status of the cluster.
+ * Combines the statuses of individual nodes (client/status/node-status.ts) into the status of the cluster.
  */
 
 import { addressesEqual } from "../../base/address.ts";
 import { formatClusterId, type NodeId } from "../../base/ids.ts";
-import type { NodeAddress } from "../nodes.ts";
-import { findSplit, type StoreReport } from "../stores/store-facts.ts";
-import { type Conflict, judgeStores } from "../stores/store-verdict.ts";
-import { type NodeStatus, parseNodeStatus, type ReportedMembers } from "./node-status.ts";
+import type { NodeAddress } from "../../client/nodes.ts";
+import {
+  mostUpToDate,
+  type NodeStatus,
+  parseNodeStatus,
+  type ReportedMembers,
+} from "../../client/status/node-status.ts";
+import { findSplit, type StoreReport } from "../../client/stores/store-facts.ts";
+import { type Conflict, judgeStores } from "../../client/stores/store-verdict.ts";
 
 /** The result of a status request to one node. */
 export type StatusResult =
@@ -171,19 +176,6 @@ export function unreachedLeader(
   if (leader === null || statuses.some(({ id }) => id === leader)) return null;
   return { id: leader, followers: following.map(({ id }) => id) };
 }
-
-/**
- * Returns the status of the leader with the highest term or, if there is no leader, of the node
- * with the highest commit index.
- */
-export const mostUpToDate = (statuses: readonly NodeStatus[]): NodeStatus | null =>
-  statuses.reduce<NodeStatus | null>((best, next) => {
-    if (best === null) return next;
-    const isLeader = next.role === "leader";
-    const isBestLeader = best.role === "leader";
-    if (isLeader !== isBestLeader) return isLeader ? next : best;
-    return (isLeader ? next.term > best.term : next.commit > best.commit) ? next : best;
-  }, null);
 
 /**
  * Fills in the IDs of nodes that did not respond, by looking up each node's address in the member

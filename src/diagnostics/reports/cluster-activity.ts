@@ -15,8 +15,8 @@ import {
   minIndex,
   noIndex,
 } from "../../base/ids.ts";
+import { type NodeStatus, parseNodeStatus } from "../../client/status/node-status.ts";
 import type { ActivityEvent, ActivityRequest, NodeActivity } from "../../protocol/activity.ts";
-import { type NodeStatus, parseNodeStatus } from "./node-status.ts";
 
 /**
  * A node's response to an activity request, or its failure to respond. All timestamps use the
