@@ -85,14 +85,14 @@ const interfaces: Record<string, string> = {
   connection: `client cluster-observer cluster-search cluster-start cluster-survey connection
     link-activity lock-runner members named-keys node-client pages patience prefix-sizes
     previous-values queue-removal request-result visible-keys watch-stream`,
-  backup: `backup backup-file batch-writer batches catalog destination difference
-    encryption/errors encryption/key-check encryption/key-file encryption/recipients export-format
-    import-parser job-keys json-records key-copy live-keys load location reserved-keys
-    restore-point restore/access restore/fit restore/restore s3/check-settings saved-expiry source
-    spool stores target unchanged-copies writing/events writing/ownership writing/store-backup`,
+  backup: `backup backup-file catalog destination difference encryption/errors encryption/key-check
+    encryption/key-file encryption/recipients export-format import/import key-copy load location
+    restore-point restore/access restore/fit restore/restore s3/check-settings source spool stores
+    target unchanged-copies writing/events writing/ownership writing/store-backup`,
   library: `abort boat calls channels/subscription embedded-node entry errors host/host
     host/retries key-calls lease monitoring/queue-metrics queue-requests queue/job-import
-    queue/job-text queue/queue-admin queue/queue-texts status target tracing transaction warnings`,
+    queue/job-text queue/queue-admin queue/queue-texts running-calls status target tracing
+    transaction warnings`,
   adapters: "",
   node: `backup-folder budgets config convert-files data-folder executable-claim first-start
     folder-lost join link-filter logger lost-log-guard process-host release rescue-advice
@@ -107,6 +107,7 @@ const interfaces: Record<string, string> = {
 
 /** The entry points that belong to a part, and may therefore import all of its modules. */
 const entryPoints: Record<string, string> = {
+  "internal.ts": "library",
   "index.ts": "library",
   "embedded.ts": "embedded",
   "main.ts": "cli",

@@ -1,6 +1,6 @@
 /** Tests how an import recognizes the records of other stores, and what it learns from them. */
 import { expect, test } from "bun:test";
-import { ImportParser } from "../../../src/backup/import-parser.ts";
+import { ImportParser } from "../../../src/backup/import/import-parser.ts";
 
 const parse = (parser, fields, list = null) => parser.parse({ text: JSON.stringify(fields), list });
 const etcd = { key: "YQ==", value: "Yg==", create_revision: 2 };

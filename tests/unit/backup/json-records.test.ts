@@ -1,7 +1,7 @@
 /** Tests how the input of an import is split into JSON records. */
 import { expect, test } from "bun:test";
-import { ImportParser } from "../../../src/backup/import-parser.ts";
-import { JsonRecords, recordCharactersMax } from "../../../src/backup/json-records.ts";
+import { ImportParser } from "../../../src/backup/import/import-parser.ts";
+import { JsonRecords, recordCharactersMax } from "../../../src/backup/import/json-records.ts";
 
 test("a record that exceeds the size limit is cut off and reported as malformed", () => {
   const records = new JsonRecords();

@@ -1,7 +1,7 @@
 /** Tests `client import` with handwritten JSON and with exports from other stores. */
 import { describe, expect, test } from "bun:test";
 import { parseExportLine } from "../../../src/backup/export-format.ts";
-import { JsonRecords, recordCharactersMax } from "../../../src/backup/json-records.ts";
+import { JsonRecords, recordCharactersMax } from "../../../src/backup/import/json-records.ts";
 import { toBinaryString } from "../../../src/base/bytes.ts";
 import { sampled } from "../../support/harness/sweep.ts";
 import { client, FakeCluster } from "./client-support.ts";

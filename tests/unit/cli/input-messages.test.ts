@@ -4,7 +4,10 @@ import { chmodSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { temporaryFolder } from "../../../scripts/shared/leftovers.ts";
 import { guardFileName } from "../../../src/backup/backup-file.ts";
-import { describeSyntaxError, recordCharactersMax } from "../../../src/backup/json-records.ts";
+import {
+  describeSyntaxError,
+  recordCharactersMax,
+} from "../../../src/backup/import/json-records.ts";
 import { findJsonError, parseJson } from "../../../src/base/json-text.ts";
 import { readSecrets } from "../../../src/platform/secret-file.ts";
 import { client } from "./client-support.ts";

@@ -6,8 +6,8 @@ import {
   ImportParser,
   type ImportRecord,
   importFormats,
-} from "../../../../src/backup/import-parser.ts";
-import { JsonRecords } from "../../../../src/backup/json-records.ts";
+} from "../../../../src/backup/import/import-parser.ts";
+import { JsonRecords } from "../../../../src/backup/import/json-records.ts";
 import { assert } from "../../../../src/base/assert.ts";
 import { concat } from "../../../../src/base/bytes.ts";
 import type { Random } from "../../../../src/base/random.ts";

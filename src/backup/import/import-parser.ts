@@ -14,8 +14,8 @@
  * A tool such as `jq` may have decoded these records, and text such as `8080` is also valid base64.
  * The parser therefore decodes only inside etcd's response object, or if the user names the format.
  */
-import { toBinaryString } from "../base/bytes.ts";
-import { isUint48 } from "../base/ids.ts";
+import { toBinaryString } from "../../base/bytes.ts";
+import { isUint48 } from "../../base/ids.ts";
 import {
   bytesFromJson,
   decodeBase64,
@@ -26,7 +26,7 @@ import {
   meansNoExpiry,
   parseExportLine,
   parseObject,
-} from "./export-format.ts";
+} from "../export-format.ts";
 import { type JsonRecord, recordCharactersMax } from "./json-records.ts";
 
 export const importFormats = ["rusty-boat", "etcd", "consul"] as const;

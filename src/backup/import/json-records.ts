@@ -3,7 +3,7 @@
  * appear at the top level, in an array, or in the `kvs` field of an etcd response. Only one object
  * is held in memory at a time, even if the whole file is a single line.
  */
-import { findJsonError, JsonNesting } from "../base/json-text.ts";
+import { findJsonError, JsonNesting } from "../../base/json-text.ts";
 
 /** The line and column in the input at which the character at `offset` of a record stands. */
 type Anchor = { readonly offset: number; readonly line: number; readonly column: number };
