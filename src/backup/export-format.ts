@@ -281,9 +281,7 @@ const isJsonValue = (value: unknown): boolean =>
 const base64 = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/;
 
 export const decodeBase64 = (text: unknown): Uint8Array | null =>
-  typeof text === "string" && base64.test(text)
-    ? new Uint8Array(Buffer.from(text, "base64"))
-    : null;
+  typeof text === "string" && base64.test(text) ? Uint8Array.fromBase64(text) : null;
 
 /**
  * Converts a string or a `{"b64":"…"}` object to bytes. Returns null for anything else, and for

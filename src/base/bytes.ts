@@ -85,20 +85,13 @@ export function bytesEqual(a: Uint8Array, b: Uint8Array): boolean {
   return true;
 }
 
-export function toHex(bytes: Uint8Array): string {
-  let text = "";
-  for (const byte of bytes) text += byte.toString(16).padStart(2, "0");
-  return text;
-}
-
 /** Parses a hex string. Returns null unless it consists of an even number of hex digits. */
 export function fromHex(text: string): Uint8Array | null {
-  if (text.length % 2 !== 0 || !/^[0-9a-f]*$/i.test(text)) return null;
-  const bytes = new Uint8Array(text.length / 2);
-  for (let at = 0; at < bytes.length; at++) {
-    bytes[at] = Number.parseInt(text.slice(at * 2, at * 2 + 2), 16);
+  try {
+    return Uint8Array.fromHex(text);
+  } catch {
+    return null;
   }
-  return bytes;
 }
 
 /** Minimum size for which a slice is returned as a view. Below this size, copying is cheaper. */
@@ -185,7 +178,7 @@ export function concat(parts: readonly Uint8Array[]): Uint8Array {
  * `{"b64":"…"}`.
  */
 export const bytesJson = (bytes: Uint8Array): string | { readonly b64: string } =>
-  decodeUtf8(bytes) ?? { b64: Buffer.from(bytes).toString("base64") };
+  decodeUtf8(bytes) ?? { b64: bytes.toBase64() };
 
 export const keyJson = (key: string): ReturnType<typeof bytesJson> =>
   bytesJson(fromBinaryString(key));

@@ -18,7 +18,7 @@
  * The characters ' ` , | [ ] { } \ are reserved and cannot appear in tokens.
  */
 import { assert, must, unreachable } from "./assert.ts";
-import { decodeUtf8, fromHex, toHex } from "./bytes.ts";
+import { decodeUtf8, fromHex } from "./bytes.ts";
 import { replaceInvisible } from "./printable.ts";
 
 // Values
@@ -220,7 +220,7 @@ function formatAt(value: Sexp, depth: number): string {
     case "string":
       return formatString(value.text);
     case "bytes":
-      return `#x"${toHex(value.bytes)}"`;
+      return `#x"${value.bytes.toHex()}"`;
     case "list":
       return `(${formatItems(value.items, depth + 1)})`;
     case "dotted":

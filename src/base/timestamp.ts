@@ -221,19 +221,16 @@ function inNamedZone(wallMs: number, zone: string, present: TimeContext | null):
  * Returns null if the zone is unknown.
  */
 function timesShownAs(wallMs: number, timeZone: string | undefined): readonly number[] | null {
-  let format: Intl.DateTimeFormat;
+  const shown = Temporal.Instant.fromEpochMilliseconds(wallMs)
+    .toZonedDateTimeISO("UTC")
+    .toPlainDateTime();
   try {
-    format = new Intl.DateTimeFormat("en-US", { timeZone, timeZoneName: "longOffset" });
+    const zone = timeZone ?? Temporal.Now.timeZoneId();
+    const times = (["earlier", "later"] as const)
+      .map((disambiguation) => shown.toZonedDateTime(zone, { disambiguation }))
+      .filter((time) => time.toPlainDateTime().equals(shown));
+    return [...new Set(times.map((time) => time.epochMilliseconds))];
   } catch {
     return null;
   }
-  const offsetAt = (timeMs: number): number => {
-    const [, sign, hours = 0, minutes = 0] =
-      /([+-])(\d\d):(\d\d)/.exec(format.format(timeMs)) ?? [];
-    return (sign === "-" ? -60_000 : 60_000) * (60 * Number(hours) + Number(minutes));
-  };
-  const offsets = new Set([offsetAt(wallMs - 24 * hourMs), offsetAt(wallMs + 24 * hourMs)]);
-  return [...offsets]
-    .map((offset) => wallMs - offset)
-    .filter((timeMs) => timeMs + offsetAt(timeMs) === wallMs);
 }

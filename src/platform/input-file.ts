@@ -182,11 +182,11 @@ export function streamInputFile(path: string): AsyncIterable<Uint8Array> {
 export const exportKeptInputs = (receiver: "process" | "thread"): KeptInputs =>
   Array.from(kept, ([path, { bytes, isFinal }]) => ({
     path,
-    base64: Buffer.from(bytes).toString("base64"),
+    base64: bytes.toBase64(),
     isFinal: isFinal || receiver === "process",
   }));
 
 export function importKeptInputs(inputs: KeptInputs): void {
   for (const { path, base64, isFinal } of inputs)
-    kept.set(path, { inode: null, bytes: Buffer.from(base64, "base64"), isFinal });
+    kept.set(path, { inode: null, bytes: Uint8Array.fromBase64(base64), isFinal });
 }

@@ -4,17 +4,17 @@
  *
  *    ROLE:KEY     named:NAME:ID:KEY     child:NAME:ID:RIGHTS:KEY
  */
-import { fromHex, toHex } from "../base/bytes.ts";
+import { fromHex } from "../base/bytes.ts";
 import { acceptedSecretsMax, roles, type Secret } from "../protocol/encryption.ts";
 import { isChildSize, isKeyName } from "../protocol/named-keys.ts";
 
 export const formatSecret = (secret: Secret): string =>
-  `${holderOf(secret)}:${toHex(secret.bytes)}`;
+  `${holderOf(secret)}:${secret.bytes.toHex()}`;
 
 function holderOf(secret: Secret): string {
   if (secret.kind !== "named") return secret.kind;
   const { name, id, child } = secret.keyInfo;
-  return child === null ? `named:${name}:${id}` : `child:${name}:${id}:${toHex(child)}`;
+  return child === null ? `named:${name}:${id}` : `child:${name}:${id}:${child.toHex()}`;
 }
 
 export function parseSecret(text: string): Secret | null {

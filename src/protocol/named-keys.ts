@@ -14,7 +14,7 @@
  * derives the key from the ticket, so a handshake needs no replicated state. Rights are checked
  * afterwards (replica/access-gate.ts).
  */
-import { concat, encodeUtf8, fromHex, toHex } from "../base/bytes.ts";
+import { concat, encodeUtf8, fromHex } from "../base/bytes.ts";
 import type { IssuedKey, KeyInfo } from "../machine/access.ts";
 import { computeMac, deriveSubkey, macBytes, type RoleKey, toRoleKey } from "./encryption.ts";
 
@@ -48,7 +48,7 @@ const labels = {
 } as const;
 
 export function issueKey(peerKey: RoleKey, seed: Uint8Array): IssuedKey {
-  const id = toHex(computeMac(seed, labels.id));
+  const id = computeMac(seed, labels.id).toHex();
   return { id, bytes: deriveNamedKey(peerKey, id), secret: peerKey.id };
 }
 
@@ -67,7 +67,7 @@ export const deriveChildKey = (namedKey: Uint8Array, child: Uint8Array): Uint8Ar
 export const ticketOf = ({ id, child }: KeyInfo): Uint8Array =>
   concat([fromHex(id)!, child === null ? new Uint8Array(macBytes) : childDigest(child)]);
 
-export const idInTicket = (ticket: Uint8Array): string => toHex(ticket.subarray(0, macBytes));
+export const idInTicket = (ticket: Uint8Array): string => ticket.subarray(0, macBytes).toHex();
 
 /** Derives the named key or child key that the sender of this ticket must hold. */
 export function keyOfTicket(peerKey: RoleKey, ticket: Uint8Array): RoleKey {

@@ -4,7 +4,6 @@
  * has side effects.
  */
 declare const Buffer: {
-  from(bytes: Uint8Array): { toString(encoding: "base64"): string };
   readonly prototype: { toString(encoding: "latin1", from: number, to: number): string };
 };
 

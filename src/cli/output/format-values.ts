@@ -49,7 +49,7 @@ function toSexp(value: unknown, origin: { readonly isOwn: boolean }): Sexp {
   if (value instanceof UserJson) return toSexp(value.toJSON(), { isOwn: false });
   if (value instanceof Date) return toSexp(value.toJSON(), origin);
   if (Array.isArray(value)) return listFrom(value.map((item) => toSexp(item, origin)));
-  if (origin.isOwn && "b64" in value) return bytes(Buffer.from(`${value.b64}`, "base64"));
+  if (origin.isOwn && "b64" in value) return bytes(Uint8Array.fromBase64(`${value.b64}`));
   const fields = Object.entries(value).filter(([, field]) => field !== undefined);
   return listFrom(
     fields.map(([name, field]) => {

@@ -3,6 +3,7 @@
  * and editing a value changes only the bytes that the user edited.
  */
 
+import { fromHex } from "../../base/bytes.ts";
 import { jsonToken } from "../../base/json-token.ts";
 import { replaceInvisible } from "../../base/printable.ts";
 import { formatKey } from "../format.ts";
@@ -158,7 +159,5 @@ export function fromEditable({ text, notation }: Editable): Uint8Array | null {
   if (notation === "crlf") return encode(text.replaceAll("\n", "\r\n"));
   if (notation === "compact-json" && isJson(text)) return encode(compactJson(text));
   if (notation !== "hex") return encode(text);
-  const digits = text.replace(/\s/g, "");
-  if (digits.length % 2 === 1 || /[^0-9a-f]/i.test(digits)) return null;
-  return Uint8Array.from(digits.match(/../g) ?? [], (pair) => Number.parseInt(pair, 16));
+  return fromHex(text.replace(/\s/g, ""));
 }

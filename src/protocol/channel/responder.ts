@@ -13,7 +13,6 @@
  */
 
 import type { Address } from "../../base/address.ts";
-import { toHex } from "../../base/bytes.ts";
 import type { Millis } from "../../base/ids.ts";
 import { readU48 } from "../../base/little-endian.ts";
 import { datagramLimits, nonceIn } from "../datagram.ts";
@@ -197,7 +196,7 @@ export class Responder {
       id,
       remote: keyInfo === null ? { ...initiator, role } : { ...initiator, role: "named", keyInfo },
       roleKey,
-      holder: role === "peer" ? null : ticket === null ? role : toHex(ticket),
+      holder: role === "peer" ? null : ticket === null ? role : ticket.toHex(),
       cipher,
       exchange: { kind: "listening" },
       opening: null,

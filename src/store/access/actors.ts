@@ -2,7 +2,7 @@
  * Looks up the principal or child key that sent a request. The sender is identified either by the
  * caller's credentials or by the command's author header.
  */
-import { toBinaryString, toHex } from "../../base/bytes.ts";
+import { toBinaryString } from "../../base/bytes.ts";
 import type { Caller } from "../../machine/access.ts";
 import { childSchema } from "../../operations/access-commands.ts";
 import type { Author } from "../../operations/author-header.ts";
@@ -110,7 +110,7 @@ function decodeChild(parent: Principal, bytes: Uint8Array): Actor | Denial {
   const { grants } = child;
   const excess = findExcess(parent.rights, grants);
   if (excess !== null) return keysDenial(name, excess, "child");
-  const owner = `${parent.owner}/${toHex(childDigest(bytes))}`;
+  const owner = `${parent.owner}/${childDigest(bytes).toHex()}`;
   const expiresAt = Math.min(child.expiresAt, parent.expiresAt ?? child.expiresAt);
   // The child's grants cover caches and channels only as far as the parent's do, which depends on
   // the level.

@@ -15,7 +15,7 @@
  *
  * The digest changes when the password changes and when authentication is disabled.
  */
-import { encodeUtf8, toHex } from "../../base/bytes.ts";
+import { encodeUtf8 } from "../../base/bytes.ts";
 import { type Grant, keyInterval, type Rights, rightsOf } from "../../operations/rights.ts";
 import { type Permission, userLimits } from "../../operations/user-commands.ts";
 import { computeMac } from "../../protocol/encryption.ts";
@@ -104,7 +104,7 @@ export class UserTable {
     if (known !== undefined) return known;
     const { passwordHash, passwordIndex } = this.byName.get(name)!;
     const state = encodeUtf8(`${passwordIndex} ${this.disabledIndex} ${passwordHash}`);
-    const digest = toHex(computeMac(digestLabel, state));
+    const digest = computeMac(digestLabel, state).toHex();
     this.#digests.set(name, digest);
     return digest;
   }

@@ -50,7 +50,7 @@ export const rightsMutants: readonly Mutant[] = [
     name: "siblings-share-sessions",
     why: "A child key gets the cached replies of its siblings.",
     file: "store/access/actors.ts",
-    before: "toHex(childDigest(bytes))",
+    before: "childDigest(bytes).toHex()",
     after: "0",
   },
   {

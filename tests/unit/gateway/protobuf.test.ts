@@ -1,6 +1,6 @@
 /** Tests the Protocol Buffers encoding with known bytes, round trips and malformed input. */
 import { describe, expect, test } from "bun:test";
-import { fromHex, toHex } from "../../../src/base/bytes.ts";
+import { fromHex } from "../../../src/base/bytes.ts";
 import {
   binaryString,
   bool,
@@ -87,7 +87,7 @@ describe("a message", () => {
   test("is encoded correctly after the encoding of another message failed midway", () => {
     const broken = sample.create({ amount: 1, inner: { id: "" as never } });
     expect(() => sample.encode(broken)).toThrow();
-    expect(toHex(sample.encode(sample.create({ amount: 150 })))).toBe("089601");
+    expect(sample.encode(sample.create({ amount: 150 })).toHex()).toBe("089601");
   });
 
   test("made of random bytes either decodes or throws a DecodeError", async () => {
@@ -127,7 +127,7 @@ test("transactions can be nested as deeply as etcd allows", () => {
 });
 
 test("fields with default values are omitted from the encoding", () => {
-  expect(toHex(sample.encode(sample.create({})))).toBe("");
+  expect(sample.encode(sample.create({})).toHex()).toBe("");
 });
 
 test("base64 with a leftover character or extra padding is rejected", () => {

@@ -6,7 +6,6 @@
  * document must be updated to match.
  */
 import { expect, test } from "bun:test";
-import { toHex } from "../../../src/base/bytes.ts";
 import { channelLimits } from "../../../src/protocol/channel/limits.ts";
 import { datagramKinds, datagramVersion } from "../../../src/protocol/datagram.ts";
 import { samples } from "./samples.ts";
@@ -28,7 +27,7 @@ test("every kind of datagram has a sample", () => {
 
 for (const { kind, body } of samples) {
   test(`the ${kind} sample encodes to its golden bytes`, () => {
-    expect(toHex(body)).toBe(goldenHex.get(kind)!);
+    expect(body.toHex()).toBe(goldenHex.get(kind)!);
   });
 }
 
@@ -43,7 +42,7 @@ function twoServers() {
 const heartbeat = samples.find(({ kind }) => kind === "heartbeat").body;
 
 const expectGolden = (sent, names: string[]) =>
-  expect(sent.map(({ bytes }, at) => [names[at], toHex(bytes)])).toEqual(
+  expect(sent.map(({ bytes }, at) => [names[at], bytes.toHex()])).toEqual(
     names.map((name) => [name, goldenHex.get(name)]),
   );
 

@@ -4,7 +4,7 @@
  */
 import { expect, test } from "bun:test";
 import { existsSync, readFileSync } from "node:fs";
-import { concat, emptyBytes, fromHex, toHex } from "../../../src/base/bytes.ts";
+import { concat, emptyBytes, fromHex } from "../../../src/base/bytes.ts";
 import {
   initiateNoise,
   noiseProtocolName,
@@ -38,21 +38,21 @@ test.skipIf(
       const keyOf = (side: string) => ephemeralKeyOf(fromHex(vector[`${side}_ephemeral`]));
 
       const initiator = initiateNoise(secretsOf("init"), keyOf("init"), fromHex(first.payload));
-      expect(toHex(initiator.message)).toBe(first.ciphertext);
+      expect(initiator.message.toHex()).toBe(first.ciphertext);
       const responder = respondToNoise(secretsOf("resp"), fromHex(first.ciphertext));
-      expect(toHex(responder.payload)).toBe(first.payload);
+      expect(responder.payload.toHex()).toBe(first.payload);
       const answered = responder.finish(keyOf("resp"), fromHex(second.payload));
-      expect(toHex(answered.message)).toBe(second.ciphertext);
+      expect(answered.message.toHex()).toBe(second.ciphertext);
       const finished = initiator.finish(fromHex(second.ciphertext));
-      expect(toHex(finished.payload)).toBe(second.payload);
+      expect(finished.payload.toHex()).toBe(second.payload);
 
       for (const { session } of [answered, finished]) {
-        expect(toHex(session.handshakeHash)).toBe(vector.handshake_hash);
+        expect(session.handshakeHash.toHex()).toBe(vector.handshake_hash);
         for (const [at, message] of transport.entries()) {
           const key = at % 2 === 0 ? session.toResponder : session.toInitiator;
           const nonce = new Uint8Array(12).with(11, Math.floor(at / 2));
           const { ciphertext, tag } = encrypt(key, nonce, fromHex(message.payload));
-          expect(toHex(concat([ciphertext, tag]))).toBe(message.ciphertext);
+          expect(concat([ciphertext, tag]).toHex()).toBe(message.ciphertext);
         }
       }
     }

@@ -3,7 +3,6 @@
  * changes neither the outcome nor the files.
  */
 import { describe, expect, test } from "bun:test";
-import { toHex } from "../../../src/base/bytes.ts";
 import { OperatorError } from "../../../src/base/error.ts";
 import { misread, misreadStyles, type SimDisk } from "../../../src/simulator/disk.ts";
 import { checkNotCopied, recordLocation } from "../../../src/storage/copy-detection.ts";
@@ -102,11 +101,11 @@ test.each(misreadStyles)(
   "startup fails without changing the journal if the disk keeps returning inconsistent bytes (%s)",
   (style) => {
     const { disk } = usedJournal();
-    const before = toHex(disk.read(file, 0, 1 << 20));
+    const before = disk.read(file, 0, 1 << 20).toHex();
     // The offsets are in the header's checksum. Zeros from a byte that is zero would change nothing.
     disk.misreads = ({ count, file: name, bytes }) =>
       name === file ? misread(style, bytes, style === "short" ? 3 : count % 3) : bytes;
     expect(outcomeOf(disk, open).outcome.result).toMatchObject({ code: "disk-failed" });
-    expect(toHex(disk.read(file, 0, 1 << 20))).toBe(before);
+    expect(disk.read(file, 0, 1 << 20).toHex()).toBe(before);
   },
 );

@@ -7,7 +7,7 @@
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { encodeUtf8, toHex } from "../../../src/base/bytes.ts";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { logIndex, millis, nodeId, noIndex, noTerm, term } from "../../../src/base/ids.ts";
 import { formatSexp, parseSexp } from "../../../src/base/sexpr.ts";
 import { recordToSexp } from "../../../src/cli/commands/inspect/format-record.ts";
@@ -109,7 +109,7 @@ function goldens(): readonly Golden[] {
   for (let next = reader.next(); next.kind === "record"; next = reader.next()) {
     const { offset, length, record } = next;
     const sexp = formatSexp(recordToSexp(next));
-    found.push({ name: nameOf(record), sexp, hex: toHex(bytes.slice(offset, offset + length)) });
+    found.push({ name: nameOf(record), sexp, hex: bytes.slice(offset, offset + length).toHex() });
   }
   return found;
 }
@@ -212,12 +212,12 @@ function goldenSnapshot(): { readonly blocks: readonly string[]; readonly id: Sn
   applyCommand(store, { index: logIndex(2), time: millis(260) }, request);
   const end = { last: snapshotId.last, time: millis(260), configuration: three };
   const encoder = new SnapshotEncoder({ ...end, cluster: 0x1234 });
-  const blocks = [toHex(encoder.drain())];
+  const blocks = [encoder.drain().toHex()];
   const reader = new StoreSerializer(store);
   for (let block = reader.next(); block !== null; block = reader.next()) {
-    blocks.push(toHex(encoder.section(block)));
+    blocks.push(encoder.section(block).toHex());
   }
-  blocks.push(toHex(encoder.end()));
+  blocks.push(encoder.end().toHex());
   return { blocks, id: encoder.id() };
 }
 
@@ -242,7 +242,7 @@ test("a header with an active snapshot uses version 2 and matches the golden byt
   const read = new RecordReader(source).next();
   if (read.kind !== "record") throw new Error(read.kind);
   const sexp = formatSexp(recordToSexp(read));
-  expect({ name: "header", sexp, hex: toHex(bytes) }).toEqual(laterHeader);
+  expect({ name: "header", sexp, hex: bytes.toHex() }).toEqual(laterHeader);
 });
 
 test("every kind of record matches the golden bytes", () => {

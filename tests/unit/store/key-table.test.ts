@@ -1,7 +1,7 @@
 /** Tests that the key table behaves like a Map that is copied at every revision. */
 import { heapStats } from "bun:jsc";
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
-import { encodeUtf8, toBinaryString, toHex } from "../../../src/base/bytes.ts";
+import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
 import { revision as toRevision } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import type { KeyVersion } from "../../../src/operations/command.ts";
@@ -95,7 +95,7 @@ class Model {
     else contents.set(name, item);
     if (this.current.revision === revision) this.revisions.pop();
     this.revisions.push({ revision, contents });
-    this.changes.push(`${revision} ${name} ${item === null ? "-" : toHex(item.value)}`);
+    this.changes.push(`${revision} ${name} ${item === null ? "-" : item.value.toHex()}`);
   }
 }
 
@@ -146,7 +146,7 @@ function changesOf(table: KeyTable, after: number, prefix = ""): string[] {
   for (let at = table.findChange(toRevision(after)); at < table.changesEnd; at++) {
     const change = table.changeAt(at);
     if (!table.keyAt(at).startsWith(prefix)) continue;
-    const content = change.value === null ? "-" : toHex(change.value);
+    const content = change.value === null ? "-" : change.value.toHex();
     changes.push(`${table.revisionAt(at)} ${change.key} ${content}`);
   }
   return changes;

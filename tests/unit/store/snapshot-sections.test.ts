@@ -1,7 +1,7 @@
 /** Tests how the store is serialized into snapshot blocks, including while it is being modified. */
 
 import { describe, expect, test } from "bun:test";
-import { concat, encodeUtf8, toHex } from "../../../src/base/bytes.ts";
+import { concat, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { idLimits, logIndex, millis } from "../../../src/base/ids.ts";
 import type { SectionBlock } from "../../../src/machine/state-machine.ts";
 import type { StoreLimits } from "../../../src/operations/command.ts";
@@ -90,14 +90,14 @@ function describeStore(store: Store): string {
   const scan = store.keys.beginScan();
   const versions = readVersions(store.keys, scan).map((version) => ({
     ...version,
-    value: version.value === null ? null : toHex(version.value),
+    value: version.value === null ? null : version.value.toHex(),
   }));
   store.keys.endScan();
   const sessions = [...store.sessions.byId.values()].map((session) => ({
     ...session,
     replies: session.replies
       .entries()
-      .map(([sequence, reply]) => [sequence, toHex(replySchema.encode(reply))]),
+      .map(([sequence, reply]) => [sequence, replySchema.encode(reply).toHex()]),
   }));
   const leases = [...store.leases.byId.values()].map((lease) => ({
     ...lease,
@@ -155,7 +155,7 @@ test("a deserialized store gives the same replies to later commands as the origi
           { index: logIndex(index), time: millis(10 * index) },
           command,
         );
-        return toHex(replySchema.encode(reply));
+        return replySchema.encode(reply).toHex();
       };
       for (const command of before) {
         index += 1;

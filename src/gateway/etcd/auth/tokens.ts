@@ -10,7 +10,7 @@
  * CALLER includes a digest of the user's password, and the nodes check that digest. Changing the
  * password therefore invalidates the token.
  */
-import { encodeUtf8, toHex } from "../../../base/bytes.ts";
+import { encodeUtf8 } from "../../../base/bytes.ts";
 import {
   computeMac,
   isSameMac,
@@ -34,7 +34,7 @@ export const tokenLimits = {
 
 const label = encodeUtf8("rusty-boat etcd token, version 1");
 const macOf = ({ bytes }: RoleKey, body: string): string =>
-  toHex(computeMac(bytes, label, encodeUtf8(body)));
+  computeMac(bytes, label, encodeUtf8(body)).toHex();
 
 export class Tokens {
   readonly #keys: RoleKeys;

@@ -188,8 +188,7 @@ const fromBase64 = (json: unknown): Uint8Array => {
     throw new DecodeError(`${JSON.stringify(json)} is not in base64`);
   return new Uint8Array(Buffer.from(json, "base64"));
 };
-const toBase64 = (bytes: Uint8Array): string =>
-  Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("base64");
+const toBase64 = (bytes: Uint8Array): string => bytes.toBase64();
 
 export const bytes: FieldType<Uint8Array> = {
   protoType: "bytes",
