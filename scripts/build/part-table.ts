@@ -30,8 +30,16 @@ const parts: readonly Part[] = [
     entryPoint: "client/client-core.ts",
   },
   {
-    name: "Library",
-    paths: ["library/", "adapters/", "embedded", "simulator/", "index.ts", "testing.ts"],
+    name: "[Library](library.md)",
+    paths: [
+      "library/",
+      "adapters/",
+      "embedded",
+      "simulator/",
+      "index.ts",
+      "internal.ts",
+      "testing.ts",
+    ],
     entryPoint: "library/boat.ts",
   },
   {
