@@ -18,13 +18,14 @@ import type {
 import { membersRequestId } from "../protocol/status-messages.ts";
 import type { Message } from "../raft/message.ts";
 import type { ReplicaComponents } from "./components.ts";
+import { hasHadData } from "./first-catch-up.ts";
 import type { StatusReporter } from "./status-reporter.ts";
 import type { ClientMessage, IncomingMessage, PeerMessage } from "./transport.ts";
 
 /**
  * Returns true if handling the message requires a fully loaded state machine. While the state
- * machine is loading, the replica can safely drop such a message. The sender will retry or ask
- * another server.
+ * machine is loading, or has not yet had the data, the replica can safely drop such a message. The
+ * sender will retry or ask another server.
  */
 const needsMachine = (message: IncomingMessage): boolean =>
   message.kind === "service" ||
@@ -72,8 +73,9 @@ export class MessageRouter<Machine extends StateMachine> {
   }
 
   #canHandle(message: IncomingMessage): boolean {
-    const { applier, counters } = this.#components;
-    if (applier.isSettled || !needsMachine(message)) return true;
+    if (!needsMachine(message)) return true;
+    const { state, applier, counters } = this.#components;
+    if (applier.isSettled && hasHadData(state, applier.applied)) return true;
     counters.add("ignored-while-loading");
     return false;
   }

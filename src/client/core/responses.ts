@@ -261,14 +261,18 @@ export class Responses {
   }
 
   #onFailedAttempt(node: Node, attempt: Attempt, outcome: Exclude<RequestOutcome, Replied>): void {
-    const { retries, requests, busyLeader, clock, transport } = this.#options;
+    const { retries, requests, busyLeader, clock, transport, nodes } = this.#options;
     const { pending, epoch } = attempt;
     // Only a response to the most recent attempt triggers a retry.
     const isLastAttempt = pending.lastAttempt === attempt && pending.state === "sent";
     const isForLeader = requiresLeader(pending.spec);
     switch (outcome.kind) {
       case "not-leader":
-        if (isLastAttempt && !isForLeader) return retries.tryAnotherNode(node, pending);
+        if (isLastAttempt && !isForLeader) {
+          // A joining node may be the only node that the client knows.
+          nodes.addFromHint(outcome, clock.now);
+          return retries.tryAnotherNode(node, pending);
+        }
         if (isLastAttempt) requests.enqueue(pending);
         return this.#onNotLeader(node, epoch, outcome);
       case "busy":

@@ -9,9 +9,13 @@ import {
   addMs,
   type FeatureLevel,
   featureLevel,
+  logIndex,
   millis,
   type NodeId,
   nodeId,
+  noIndex,
+  noTerm,
+  term as toTerm,
 } from "../../../src/base/ids.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import type { StoreCommand } from "../../../src/operations/command.ts";
@@ -279,6 +283,15 @@ export class LoneReplica {
     this.receive({ kind: "vote-response", ...two, term });
     this.finishSyncs();
     assert(state.role.kind === "leader", "the election is won");
+  }
+
+  /** Makes a new replica follow n2 in term 1, and apply a first entry. */
+  followWithEntry(): void {
+    const [index, term] = [logIndex(1), toTerm(1)];
+    const entries = [{ index, term, time: millis(0), kind: "noop", body: null } as const];
+    const append = { kind: "append-request", from: nodeId(2), to: this.me, term, entries } as const;
+    this.receive({ ...append, previous: { index: noIndex, term: noTerm }, commitIndex: index });
+    this.finishSyncs();
   }
 
   #decode(effects: ReplicaEffects): ReplicaOutput {

@@ -20,6 +20,7 @@ import { PowerCut } from "../../../src/simulator/disk.ts";
 import type { SimServer } from "../../../src/simulator/server.ts";
 import type { MachineModel } from "./checkers/committed-log.ts";
 import { DurableState } from "./checkers/durable-state.ts";
+import { FirstCatchUpChecker } from "./checkers/first-catch-up.ts";
 import { Violation } from "./checkers/invariants.ts";
 import { MessageChecker } from "./checkers/messages.ts";
 import { SafetyChecker } from "./checkers/safety.ts";
@@ -76,6 +77,7 @@ export class World<Model extends MachineModel = MachineModel> {
   readonly safety: SafetyChecker;
   readonly model: Model;
   readonly messages: MessageChecker;
+  readonly firstCatchUp: FirstCatchUpChecker;
   readonly wiped: WipedServerChecker;
   readonly downReasons = new Map<NodeId, DownReason>();
   /** Number of server steps so far. */
@@ -108,6 +110,7 @@ export class World<Model extends MachineModel = MachineModel> {
     this.safety = new SafetyChecker(this);
     this.messages = new MessageChecker(plan.datagramBytesMax, this.safety, this.coverage);
     for (const server of this.servers) this.#installHooks(server);
+    this.firstCatchUp = new FirstCatchUpChecker(this);
     this.wiped = new WipedServerChecker(this);
   }
 

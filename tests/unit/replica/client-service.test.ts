@@ -421,8 +421,8 @@ describe("reads", () => {
     expect(outcomes(replica.wait(700))).toEqual([[1, "not-leader"]]);
   });
 
-  test("that allow stale data are answered immediately by any server, even if their staleness is unknown", () => {
-    const replica = new LoneReplica();
+  test("that allow stale data are answered immediately by any server with data, even if their staleness is unknown", () => {
+    const replica = followerOfTwo();
     expect(replica.request(get(1, "stale")).responses).toMatchObject([
       { outcome: { kind: "stale-read", reply: { kind: "absent" }, ageMs: null } },
     ]);
@@ -431,6 +431,14 @@ describe("reads", () => {
   const within = (id: number, ageMsMax: number): ClientRequest => ({
     id,
     body: { kind: "bounded-staleness-read", operation: getOperation(key), ageMsMax },
+  });
+
+  test("that any server may answer are redirected at once by a server without data", () => {
+    const replica = new LoneReplica();
+    replica.receive(heartbeat(2, 1));
+    const { responses } = replica.request(get(1, "stale"), within(2, 0), within(3, 60_000));
+    const redirect = { outcome: { kind: "not-leader", leader: two } };
+    expect(responses).toMatchObject([redirect, redirect, redirect]);
   });
 
   test("with a staleness bound of 0 wait until a follower has applied the leader's read index", () => {
@@ -522,7 +530,7 @@ describe("reads", () => {
     const answers = new Map<string, number>();
     for (let seed = 1; seed <= 20; seed++) {
       const random = seededRandom(seed);
-      const replica = new LoneReplica();
+      const replica = followerOfTwo();
       const { clientService, state } = replica.replica;
       const open = new Set<number>();
       let lastRequest = 0;
@@ -635,14 +643,10 @@ describe("reads", () => {
     return question?.kind === "read-index-request" ? question.id : 0;
   };
 
-  /** Returns a follower of n2 that has an empty log. */
+  /** Returns a follower of n2 that has applied one entry. */
   function followerOfTwo(): LoneReplica {
     const replica = new LoneReplica();
-    replica.receive({
-      ...{ kind: "heartbeat", clusterTime: millis(0), from: two, to: one, term: term(1) },
-      ...{ commitIndex: logIndex(0), round: 1 },
-    });
-    replica.finishSyncs();
+    replica.followWithEntry();
     return replica;
   }
 });

@@ -475,7 +475,9 @@ describe("an unknown request from a newer release", () => {
   test("is rejected, while the rest of its batch is still answered", () => {
     const staleGet = (id: number) => [id, 2, Uint8Array.of(107)];
     const batch = packValue([staleGet(1), [2, [0, [99, "x"], 0]], [3, 7, [], null], staleGet(4)]);
-    const { responses } = new LoneReplica().handle(fromClient("request-batch", batch));
+    const lone = new LoneReplica();
+    lone.followWithEntry();
+    const { responses } = lone.handle(fromClient("request-batch", batch));
     const kinds = responses.map(({ id, outcome }) => [id, outcome.kind]).sort();
     expect(kinds).toEqual([
       [1, "stale-read"],

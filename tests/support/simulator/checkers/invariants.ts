@@ -37,6 +37,7 @@ export const invariants = {
   I33: "clients that reach two stores use the real one or are told; no healthy or recovered node is disabled",
   I34: "a client's calls on a key take effect in the order in which it made them, and the end of a piece of work follows its writes",
   I35: "once a write to a cache entry has resolved or a call has seen its transaction, no later read returns the older value or an earlier load",
+  I36: "a server answers no stale read and serves no watch until it has had what was committed before it joined",
   L1: "a healed quorum elects one leader in time",
   L2: "a healed quorum answers every request in time",
   L3: "a healed quorum converges to one log and one store",
