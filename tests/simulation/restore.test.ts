@@ -484,11 +484,14 @@ test("a restore warns if the limiters' windows take the place of the data of com
   const memoryBytes = usedBytes(old.store()) + windowBytes - (32 << 10) - 2500;
   site.server.capacity = { memoryBytes, diskBytes: 1 << 30, historyBytes: 1 << 20 };
   await site.cluster.advance("3s");
-  const warnings: string[] = [];
-  await site.restore(target, { onWarning: (text) => void warnings.push(text) });
-  expect(warnings).toEqual([
-    expect.stringContaining("the oldest completed jobs lose about 2.4 KiB"),
-  ]);
+  // The second restore replaces the windows of the first.
+  for (const overwrites of [false, true]) {
+    const warnings: string[] = [];
+    await site.restore(target, { overwrites, onWarning: (text) => void warnings.push(text) });
+    expect(warnings).toContainEqual(
+      expect.stringContaining("the oldest completed jobs lose about 2.4 KiB"),
+    );
+  }
   expect(site.content().filter((line) => line.includes('"data"'))).toHaveLength(19);
   expect(windowCounterBytes(site.store())).toBe(windowBytes);
 });

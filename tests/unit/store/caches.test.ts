@@ -286,6 +286,16 @@ describe("completed jobs", () => {
     },
   );
 
+  test("a lock that uses the reserve evicts all entries, but takes no data of jobs", () => {
+    const bench = new Bench();
+    bench.complete(1);
+    bench.write(put("filler", 50_000));
+    bench.write(put(entry("a"), 2000));
+    bench.setQuota(usedBytesWithCaches(bench.store));
+    expect(bench.write(put("lock/a/000000000001", 5000, { expiry: ttl })).kind).toBe("written");
+    expect([bench.jobsWithData, bench.entries()]).toEqual([[1], []]);
+  });
+
   test("a named key without entries keeps its jobs' data while it uses its reserve", () => {
     const bench = new Bench();
     bench.write(put(entry("a", "other"), 100));
@@ -452,6 +462,28 @@ describe.each(["the store's", "a named key's"])("sharing %s quota", (owner) => {
     expect(shop.bench.store.keys.windowCounters.entries).toBe(35);
   });
 
+  test("an entry evicts no window if its own transaction adds windows", () => {
+    const shop = createShop(0.8);
+    times(35, () => shop.countVisit());
+    const visit = { kind: "incr", key: windowKeyOf("web/".padEnd(900)), by: 1, ttlMs: 1e6 };
+    shop.write(txn([put(entry("page", "web/c"), 38_000), visit]));
+    shop.countVisit();
+    expect([shop.entryBytes(), shop.bench.store.keys.windowCounters.entries]).toEqual([0, 37]);
+  });
+
+  if (isNamed)
+    test.each([
+      ["of other applications", "other/", 75_000],
+      ["beyond their share", "web/", 30_000],
+    ])("windows %s take no space from its entries", (_, prefix, bytes) => {
+      const shop = createShop(0.8);
+      for (let at = 0; at < 60; at++) {
+        const key = windowKeyOf(`${prefix}${at}`.padEnd(900));
+        shop.bench.write({ kind: "incr", key, by: 1, ttlMs: 1e6 });
+      }
+      expect(shop.putEntry(bytes).kind).toBe("written");
+    });
+
   test("at level 11, windows beyond their reserve go before the data of jobs, but not before a larger cache", () => {
     const shop = createShop(0.4, 11);
     const { windowBytes } = shop;
@@ -485,6 +517,23 @@ describe.each(["the store's", "a named key's"])("sharing %s quota", (owner) => {
   );
 });
 
+/** Adds 130 windows, which take about 1 MB. */
+function addWindows(bench) {
+  bench.apply({ kind: "time", unixMs: 2 ** 41, doubtMs: 0 });
+  for (let at = 0; at < 130; at++)
+    bench.write({ kind: "incr", key: windowKeyOf(`${at}`.padEnd(4000)), by: 1, ttlMs: 1e6 });
+}
+
+test("a new job's data evicts no window, even if it exceeds the reserve", () => {
+  const bench = new Bench();
+  for (let at = 0; at < 5; at++) bench.write(put(`other${at}`, 1e6));
+  addWindows(bench);
+  bench.setQuota(usedBytes(bench.store) + windowCounterBytes(bench.store));
+  const job = { end: { finishedAt: 1 }, data: "d".repeat(800_000) };
+  const reply = bench.write(putOperation("queue/q/:id/1", encodeUtf8(JSON.stringify(job))));
+  expect([reply.kind, bench.store.keys.windowCounters.entries]).toEqual(["written", 130]);
+});
+
 describe("jobs whose results are far larger than their data", () => {
   function createHistory() {
     const bench = new Bench().setQuota(32 << 20);
@@ -505,13 +554,6 @@ describe("jobs whose results are far larger than their data", () => {
     expect([bench.isTimerDue, bench.entries().length]).toEqual([false, 300]);
   });
 
-  /** Adds 130 windows, which take about 1 MB. */
-  function addWindows(bench) {
-    bench.apply({ kind: "time", unixMs: 2 ** 41, doubtMs: 0 });
-    for (let at = 0; at < 130; at++)
-      bench.write({ kind: "incr", key: windowKeyOf(`${at}`.padEnd(4000)), by: 1, ttlMs: 1e6 });
-  }
-
   /** Replaces the cache with windows, and lowers the quota to the store's size. */
   function createHistoryWithWindows() {
     const bench = createHistory();
@@ -523,15 +565,17 @@ describe("jobs whose results are far larger than their data", () => {
   }
 
   test.each([
-    ["a lower quota", (bench, quotaBytes) => bench.setQuota(quotaBytes - 1.5e6)],
-    ["an entry", (bench) => bench.write(put(entry("a"), 780_000))],
-    ["another key", (bench) => bench.write(put("other", 500_000))],
-  ])("give way to %s over several commands, and the windows stay", (_, change) => {
+    ["a lower quota", 1.5e6, put("other", 0)],
+    ["an entry", 0, put(entry("a"), 780_000)],
+    ["an entry under a lower quota", 1.2e6, put(entry("a"), 200_000)],
+    ["another key", 0, put("other", 500_000)],
+  ])("give way to %s over several commands, and the windows stay", (_, lostBytes, write) => {
     const { bench, quotaBytes, windows } = createHistoryWithWindows();
-    bench.store.keys.limits = { ...bench.store.keys.limits, listBytesMax: 100_000 };
-    change(bench, quotaBytes);
+    bench.setQuota(quotaBytes - lostBytes);
+    bench.store.keys.limits = { ...bench.store.keys.limits, listBytesMax: 10_000 };
+    expect(bench.write(write).kind).toBe("written");
     expect(bench.isTimerDue).toBe(true);
-    for (let page = 0; page < 100 && bench.isTimerDue; page++)
+    for (let page = 0; page < 400 && bench.isTimerDue; page++)
       bench.apply({ kind: "expire", leases: [] });
     expect([bench.isTimerDue, windows.entries]).toEqual([false, 130]);
   });
