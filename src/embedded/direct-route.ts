@@ -185,7 +185,6 @@ export class DirectServer {
     return {
       routeTo: ({ host }, receiver) => (host === ownHost && receiver === 0 ? link.route : null),
       send: (datagrams) => link.send(datagrams, portOf),
-      onSentElsewhere: (datagrams) => this.#inbox.onSent(datagrams),
       close: () => {
         this.#socket = null;
       },

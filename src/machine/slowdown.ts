@@ -14,6 +14,12 @@ export const slowedWrites = {
   smallBytesMax: 16 << 10,
 } as const;
 
+/**
+ * While an embedded node waits for a watcher, each client may still write `stepBytes` in every
+ * `periodMs` (replica/admission/write-pacer.ts).
+ */
+export const pacedWrites = { stepBytes: 128 << 10, periodMs: 64 } as const;
+
 export type Slowdown = {
   /** The leader throttles writes because `node` is writing a snapshot. */
   readonly cause: "snapshot";

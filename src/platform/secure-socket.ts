@@ -32,8 +32,6 @@ export type DirectRoute = {
   /** Returns the route to a destination in this process, or null for any other destination. */
   readonly routeTo: (to: Address, receiver: NodeId | 0) => Route | null;
   readonly send: (datagrams: readonly DatagramToSend[]) => void;
-  /** Is told of the datagrams that are about to be sent to other destinations. */
-  readonly onSentElsewhere?: (datagrams: readonly DatagramToSend[]) => void;
   readonly close: () => void;
 };
 
@@ -173,9 +171,7 @@ function withDirectRoute<Socket extends Network>(
       if (datagrams.length === 0) return;
       if (datagrams.every(isDirect)) return direct.send(datagrams);
       direct.send(datagrams.filter(isDirect));
-      const others = datagrams.filter((datagram) => !isDirect(datagram));
-      direct.onSentElsewhere?.(others);
-      socket.send(others);
+      socket.send(datagrams.filter((datagram) => !isDirect(datagram)));
     },
     close: () => {
       direct.close();

@@ -124,6 +124,11 @@ export type MachineService = {
    * replica requests a new read index.
    */
   readonly ageMsMax: number | null;
+  /**
+   * The time until which bursts of writes should wait, unless the service's clients catch up
+   * earlier (admission/write-pacer.ts). It is in the past if no client is worth waiting for.
+   */
+  readonly awaitedUntil: Millis;
   limitUses(): readonly MeasuredUse[];
   /** Returns the fields to add to the node's status. */
   describe(): MachineStatus;

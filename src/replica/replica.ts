@@ -501,6 +501,7 @@ export class Replica<Machine extends StateMachine = StateMachine> {
       snapshots.nextDeadline(now),
       (applier.isSettled ? this.#components.service?.nextDeadline() : undefined) ?? noDeadline,
       timerProposer.nextDeadline(),
+      this.#components.clientService.nextDeadline(),
       this.#components.replyHold.nextDeadline(),
     ) as Millis;
   }

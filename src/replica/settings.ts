@@ -30,6 +30,8 @@ export type ReplicaSettings = ReplicaTransportSettings &
      * followers. If omitted, space is assumed to be unlimited.
      */
     readonly spareDiskBytes?: () => number;
+    /** If true, bursts of writes wait for this server's watchers (admission/write-pacer.ts). */
+    readonly pacesWrites?: boolean | undefined;
     /** If true, the server wakes up less often while it is idle (see idle/idle-policy.ts). */
     readonly idles?: boolean | undefined;
     /**

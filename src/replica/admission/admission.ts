@@ -5,9 +5,10 @@
  * - If memory is short, the request is refused as "busy" when it arrives (request-memory.ts, and
  *   log-throttle.ts for the memory that a snapshot needs).
  * - If time is short, the request waits, and the clients take turns (fair-queue.ts). A write waits
- *   for space in the log (log-window.ts), and a read for a turn with time left (turn-budget.ts).
+ *   for space in the log (log-window.ts), and a read for a turn with time left (turn-budget.ts). On
+ *   an embedded node, a burst of writes also waits for its watchers (write-pacer.ts).
  */
-import type { LogIndex, Millis } from "../../base/ids.ts";
+import { type LogIndex, type Millis, noDeadline } from "../../base/ids.ts";
 import type { Proposal, WriteId } from "../../machine/state-machine.ts";
 import type { HeartbeatResponse } from "../../raft/message.ts";
 import type { RaftState } from "../../raft/state.ts";
@@ -21,6 +22,7 @@ import { ReadQueue } from "./read-queue.ts";
 import { RequestMemory } from "./request-memory.ts";
 import type { PendingRead } from "./requests.ts";
 import { TurnBudget, turnScaleFor } from "./turn-budget.ts";
+import type { WritePacer } from "./write-pacer.ts";
 import { type AcceptedWrite, WriteQueue } from "./write-queue.ts";
 
 type Options = {
@@ -30,6 +32,7 @@ type Options = {
   readonly pendingBytesMax: number;
   readonly slowdown: () => Backlog["slowdown"];
   readonly deliveryMs: () => number;
+  readonly pacer: WritePacer | null;
 };
 
 export class Admission {
@@ -44,10 +47,13 @@ export class Admission {
   readonly #writeMemory: RequestMemory;
   readonly #readMemory = new RequestMemory({ count: requestLimits.readsMax, bytes: Infinity });
   readonly #throttle: LogThrottle;
+  #pacer: WritePacer | null;
   readonly #counters: Counters;
   readonly #slowdown: Options["slowdown"];
 
-  constructor({ state, counters, applyBudget, pendingBytesMax, slowdown, deliveryMs }: Options) {
+  constructor(options: Options) {
+    const { state, counters, applyBudget, pendingBytesMax, slowdown, deliveryMs, pacer } = options;
+    this.#pacer = pacer;
     this.#window = new LogWindow(state, deliveryMs);
     this.heldBack = new HeldBackMonitor({
       state,
@@ -65,7 +71,7 @@ export class Admission {
   }
 
   /** The part of the log's window that is needed to propose writes. */
-  get window(): Pick<LogWindow, "hasSpaceFor" | "usedUs" | "add" | "remove"> {
+  get window(): Pick<LogWindow, "usedUs" | "add" | "remove"> {
     return this.#window;
   }
 
@@ -85,6 +91,26 @@ export class Admission {
   /** Call it in each turn, before any request is admitted. */
   advance(now: Millis, applied: LogIndex): void {
     this.#window.advance(now, applied);
+    this.#pacer?.advance(now);
+  }
+
+  /** True if a write need not wait, apart from the writes that are queued before it. */
+  mayPropose(write: AcceptedWrite): boolean {
+    return this.#window.hasSpaceFor(write.workUs) && this.#heldUntil(write) === null;
+  }
+
+  onProposed(write: AcceptedWrite, now: Millis): void {
+    this.queueWait.add(now - write.acceptedAt);
+    this.#pacer?.onProposed(write);
+  }
+
+  nextDeadline(): Millis {
+    const { next } = this.writes;
+    return (next && this.#heldUntil(next)) ?? noDeadline;
+  }
+
+  #heldUntil(write: AcceptedWrite): Millis | null {
+    return this.#pacer?.heldUntil(write) ?? null;
   }
 
   onRequest(client: string, now: Millis): void {
@@ -105,6 +131,7 @@ export class Admission {
     const scale = turnScaleFor(blockedMs, blocksOnlyMember);
     this.#applyBudget.scale = scale;
     this.readBudget.scale = scale;
+    this.#pacer?.onBlocked(blockedMs);
   }
 
   /** Call it after `advance` if more datagrams have arrived than the turn could read. */
@@ -115,6 +142,7 @@ export class Admission {
   /** Lifts the work limits, so that a stopping server completes the requests it has accepted. */
   lift(): void {
     this.#window.lift();
+    this.#pacer = null;
     this.readBudget.lift();
     this.#applyBudget.lift();
   }
@@ -125,12 +153,12 @@ export class Admission {
 
   /** Unless the result is "busy", the write occupies memory until `releaseWrite` is called. */
   admitWrite(write: AcceptedWrite, proposal: Proposal<unknown>): "propose" | "queue" | "busy" {
-    const { client, bytes, sent, workUs } = write;
+    const { client, bytes, sent } = write;
     if (!this.#writeMemory.hasSpace(client, bytes, isPreferred(sent.length, proposal)))
       return "busy";
     if (!this.passesThrottle(write, proposal)) return "busy";
     this.#writeMemory.add(client, bytes);
-    return this.writes.isEmpty && this.#window.hasSpaceFor(workUs) ? "propose" : "queue";
+    return this.writes.isEmpty && this.mayPropose(write) ? "propose" : "queue";
   }
 
   /** True if a large write would be queued, and nothing but its size could refuse it now. */

@@ -146,6 +146,11 @@ export class WatcherScans {
     return this.#current.has(watcher) ? maxRevision(nextToScan, this.#head) : nextToScan;
   }
 
+  /** Returns true if there are unsent changes that the watcher needs, or may need. */
+  isBehind(watcher: Watcher): boolean {
+    return watcher.unsent(0) !== undefined || this.nextToScan(watcher) <= this.#log.table.revision;
+  }
+
   hasLostChanges(watcher: Watcher): boolean {
     return this.#firstNeeded(watcher) < this.#log.first;
   }

@@ -10,6 +10,7 @@
 import { type Address, formatAddress } from "../../base/address.ts";
 import {
   addMs,
+  distantPast,
   type Millis,
   millis,
   minTime,
@@ -78,6 +79,8 @@ export class WatcherGroup implements MachineService {
   /** The watchers whose next revision is held (caches/read-windows.ts), and the first release. */
   readonly #held = new Set<Watcher>();
   #releaseAt: Millis = noDeadline;
+  /** Caches `awaitedUntil` until the watchers are next served. */
+  #awaitedUntil: Millis | null = null;
   readonly #inflight: InflightTotal;
   #checkedAt: Millis = millis(0);
   #checkAt: Millis = millis(0);
@@ -104,6 +107,16 @@ export class WatcherGroup implements MachineService {
    */
   get ageMsMax(): number | null {
     return this.#watchers.size === 0 ? null : watcherLimits.ageRefreshMs;
+  }
+
+  get awaitedUntil(): Millis {
+    if (this.#awaitedUntil !== null) return this.#awaitedUntil;
+    let until = distantPast;
+    for (const watcher of this.#watchers.values())
+      if (watcher.awaitedUntil > until && this.#scans?.isBehind(watcher) === true)
+        until = watcher.awaitedUntil;
+    this.#awaitedUntil = until;
+    return until;
   }
 
   limitUses(): readonly MeasuredUse[] {
@@ -162,6 +175,7 @@ export class WatcherGroup implements MachineService {
 
   /** Sends pending events, as far as the watchers' send windows and the per-turn limits allow. */
   serve(now: Millis): void {
+    this.#awaitedUntil = null;
     const scans = this.#scans;
     if (scans === null) return;
     scans.follow(this.#table);

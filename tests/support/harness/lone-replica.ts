@@ -89,6 +89,7 @@ export type LoneOptions = {
   readonly joining?: boolean;
   readonly snapshots?: Partial<SnapshotSettings>;
   readonly segmentBytesMax?: number;
+  readonly pacesWrites?: boolean;
   /**
    * The highest feature level that the replica supports. Defaults to 2, because at higher levels a
    * new leader does not register sessions until its peers have announced their levels.
@@ -139,6 +140,7 @@ export class LoneReplica {
         ),
         timing: defaultRaftTiming,
         preVote: true,
+        pacesWrites: options.pacesWrites,
         supportedLevel: options.supportedLevel ?? featureLevel(2),
         snapshots: options.snapshots ?? {},
       },

@@ -23,16 +23,7 @@ function connect(addresses: readonly Address[] | null = [nodeAddress]) {
       void queue.push(structuredClone(batch, { transfer })),
   });
   const deferred: (() => void)[] = [];
-  const clock = {
-    ms: 0,
-    now: () => clock.ms,
-    defer: (run) => deferred.push(run),
-    scheduleAt: (time, run) =>
-      deferred.push(() => {
-        clock.ms = time;
-        run();
-      }),
-  };
+  const clock = { defer: (run) => deferred.push(run) };
   const server = new DirectServer(portTo(posted.toClients), clock);
   const clients = new DirectClients();
   const open = (side: DirectServer | DirectClients) => {
@@ -45,7 +36,7 @@ function connect(addresses: readonly Address[] | null = [nodeAddress]) {
     for (const batch of posted.toNode.splice(0)) server.receive(batch);
     for (const batch of posted.toClients.splice(0)) clients.receive(batch);
   };
-  return { server, atNode, openClient: () => open(clients), deliver, posted, deferred, clock };
+  return { server, atNode, openClient: () => open(clients), deliver, posted, deferred };
 }
 
 const bytesOf = (length: number): Uint8Array => Uint8Array.from({ length }, (_, at) => 255 - at);
@@ -119,9 +110,8 @@ test("bytes that the receiving thread has not read count as pending, and streame
 });
 
 /** Sends messages of 64 KiB, and returns how many of them the node gets between its pauses. */
-function stepsOf(count: number, sentBytes: number, kind = "watch-events"): number[] {
+function stepsOf(count: number): number[] {
   const { atNode, openClient, deliver, deferred } = connect();
-  atNode.onSentElsewhere([{ kind, body: { length: sentBytes } }]);
   const bodies = Array.from({ length: count }, (_, at) => new Uint8Array(64 << 10).fill(at));
   openClient().send(bodies.map((body) => message(nodeAddress, body, true)));
   deliver();
@@ -136,34 +126,7 @@ function stepsOf(count: number, sentBytes: number, kind = "watch-events"): numbe
 }
 
 test("the node returns to its event loop after each MiB of a burst, and keeps the order", () => {
-  expect(stepsOf(40, 0)).toEqual([16, 16, 8]);
-  expect(stepsOf(40, (64 << 10) - 1)).toEqual([16, 16, 8]);
-});
-
-test("the node pauses more often in proportion to the changes that it has sent, up to a limit", () => {
-  expect(stepsOf(23, 64 << 10)).toEqual([2, 16, 5]);
-  expect(stepsOf(23, 192 << 10)).toEqual([2, 2, 2, 16, 1]);
-  expect(stepsOf(50, 100 << 20)).toEqual([...new Array(16).fill(2), 16, 2]);
-  expect(stepsOf(23, 100 << 20, "response-batch")).toEqual([16, 7]);
-});
-
-test("a burst waits for the time that its events take, up to a limit, but occasional calls do not", () => {
-  const { atNode, openClient, deliver, deferred, clock } = connect();
-  const client = openClient();
-  const pauseMsAfter = (sentBytes: number, idleMs = 0): number => {
-    clock.ms += idleMs;
-    const start = clock.ms;
-    atNode.onSentElsewhere([{ kind: "watch-events", body: { length: sentBytes } }]);
-    client.send([message(nodeAddress, new Uint8Array(128 << 10), true)]);
-    deliver();
-    while (deferred.length > 0) deferred.shift()!();
-    return clock.ms - start;
-  };
-  expect(pauseMsAfter(128 << 10)).toBe(0);
-  expect([128 << 10, 512 << 10, 100 << 20].map((bytes) => pauseMsAfter(bytes, 10))).toEqual([
-    0, 12, 60,
-  ]);
-  expect(pauseMsAfter(100 << 20, 100)).toBe(0);
+  expect(stepsOf(40)).toEqual([16, 16, 8]);
 });
 
 test("a watch's acknowledgement passes the writes that are waiting for the end of a pause", () => {
