@@ -173,7 +173,7 @@ test("a leader that is outside the healed majority and cannot commit is cut off,
     const { failure, exemptions } = runSeed(seed, {
       steps: 100,
       observe: dropAppendsOfOutsiders,
-      without: new Set(["disk-cut", "disk-full", "membership", "upgrade"]),
+      without: new Set(["disk-cut", "disk-full", "membership", "upgrade", "stranded-leader"]),
       onLine: (line) => events.push(line),
     });
     if (!events.some((line) => line.includes("(cut-off n"))) return false;

@@ -1,10 +1,17 @@
 /**
  * Counts how often a set of simulation runs reached each interesting situation. If a counter is
  * still zero after many runs, the simulation fails, because that situation was never tested.
+ * Raft's hard states must also keep a minimum rate.
  */
 
-/** The number of seeds within which each common or rare situation must occur. */
-const seedsToRequire = { common: 200, rare: 5000 } as const;
+/** The number of seeds from which each kind of situation is required. */
+const seedsToRequire = { hard: 100, common: 200, rare: 5000 } as const;
+
+/**
+ * Each hard state must occur in one of this many seeds, on average. The faults are tuned to reach it
+ * at least four times as often, so that 100 seeds do not fail by chance.
+ */
+const seedsPerHardState = 30;
 
 /** The description of each coverage counter, keyed by its name. */
 export const coverageCounters = {
@@ -239,6 +246,12 @@ const rareCounters: ReadonlySet<string> = new Set<CoverageName>([
   "ttls-converted",
 ]);
 
+const hardStates: ReadonlySet<string> = new Set<CoverageName>([
+  "repairs-finished",
+  "snapshots-over-conflict",
+  "changes-rolled-back",
+]);
+
 export type CoverageName = keyof typeof coverageCounters;
 
 export class Coverage {
@@ -260,12 +273,24 @@ export class Coverage {
   entries(): readonly (readonly [string, number])[] {
     return [...this.#counts];
   }
+}
 
-  /** Returns the counters that are still zero but should have been hit after this many seeds. */
-  missing(seeds: number): readonly CoverageName[] {
-    return (Object.keys(coverageCounters) as CoverageName[]).filter((name) => {
-      const floor = rareCounters.has(name) ? seedsToRequire.rare : seedsToRequire.common;
-      return seeds >= floor && this.get(name) === 0;
-    });
-  }
+/** Returns in how many of `seeds` seeds a situation must occur. */
+function requiredSeeds(name: CoverageName, seeds: number): number {
+  if (hardStates.has(name))
+    return seeds < seedsToRequire.hard ? 0 : Math.floor(seeds / seedsPerHardState);
+  return seeds < seedsToRequire[rareCounters.has(name) ? "rare" : "common"] ? 0 : 1;
+}
+
+/**
+ * Describes the situations that occurred in too few of `seeds` seeds. `seedCounts` holds the number
+ * of seeds in which each situation occurred.
+ */
+export function findLostCoverage(seedCounts: Coverage, seeds: number): readonly string[] {
+  return (Object.keys(coverageCounters) as CoverageName[]).flatMap((name) => {
+    const [found, required] = [seedCounts.get(name), requiredSeeds(name, seeds)];
+    return found >= required
+      ? []
+      : `${name} (${coverageCounters[name]}) occurred in ${found} of ${seeds} seeds, but needs ${required}`;
+  });
 }

@@ -13,7 +13,7 @@ import { RaftRecorder } from "../spec/raft-recorder.ts";
 import { prepareTlc } from "../spec/tlc.ts";
 import { checkTraces } from "../spec/traces.ts";
 import { checkCaches } from "./caches/scenario.ts";
-import { Coverage, coverageCounters } from "./coverage.ts";
+import { Coverage, coverageCounters, findLostCoverage } from "./coverage.ts";
 import { checkGreedyClient } from "./greedy-client.ts";
 import { checkHealing } from "./healing/scenario.ts";
 import { checkOrder } from "./order/scenario.ts";
@@ -34,7 +34,7 @@ const { flags, usageError } = parseCommandLine({
   name: "verify simulate",
   description: `Simulates one cluster per seed and reports violated invariants (docs/internals/verification.md). A failure is printed with
 its last events and the command that repeats it, and then minimized. The last line is \`N passed, M failed\`.
-Exit code 1: a seed failed, or a situation never occurred in many seeds.`,
+Exit code 1: a seed failed, or a situation occurred in too few seeds.`,
   flags: {
     seeds: text("A..B", "range of seeds (default: 1..200)"),
     seed: integer("a single seed", { min: 0 }),
@@ -231,6 +231,8 @@ function runWorker(options: Options, workerIndex: number): void {
 
 class Summary {
   readonly coverage = new Coverage();
+  /** The number of seeds in which each situation occurred. */
+  readonly seedCounts = new Coverage();
   seeds = 0;
   failed = 0;
   #steps = 0;
@@ -244,7 +246,10 @@ class Summary {
     this.#steps += result.steps;
     this.#simulatedMs += result.simulatedMs;
     this.#extraChecks.push(...result.extraChecks);
-    for (const [name, count] of result.coverage) this.coverage.addIfKnown(name, count);
+    for (const [name, count] of result.coverage) {
+      this.coverage.addIfKnown(name, count);
+      this.seedCounts.addIfKnown(name, Math.min(count, 1));
+    }
     if (result.failure !== null) {
       this.failed += 1;
       print(result.failure);
@@ -271,12 +276,13 @@ class Summary {
   }
 }
 
-function printCoverage(coverage: Coverage): void {
+function printCoverage({ coverage, seedCounts }: Summary): void {
   const names = Object.keys(coverageCounters) as (keyof typeof coverageCounters)[];
   const width = Math.max(...names.map((name) => name.length));
   for (const name of names) {
     const count = String(coverage.get(name)).padStart(9);
-    print(`  ${name.padEnd(width)} ${count}  ${coverageCounters[name]}`);
+    const seeds = String(seedCounts.get(name)).padStart(4);
+    print(`  ${name.padEnd(width)} ${count} in ${seeds} seeds  ${coverageCounters[name]}`);
   }
 }
 
@@ -353,13 +359,11 @@ async function main(): Promise<void> {
   if (summary.failed > 0) await buildSimulatorPage();
   const isDefault =
     onlyScenario === undefined && options.without.size === 0 && options.steps === stepsDefault;
-  const missing = isDefault ? summary.coverage.missing(summary.seeds) : [];
-  if (options.coverage || missing.length > 0) printCoverage(summary.coverage);
+  const missing = isDefault ? findLostCoverage(summary.seedCounts, summary.seeds) : [];
+  if (options.coverage || missing.length > 0) printCoverage(summary);
   summary.printThroughput();
   summary.printExtraChecks();
-  for (const name of missing) {
-    print(`the simulator has lost coverage: ${name} (${coverageCounters[name]}) never occurred`);
-  }
+  for (const text of missing) print(`the simulator has lost coverage: ${text}`);
   print(`${summary.seeds - summary.failed} passed, ${summary.failed} failed`);
   process.exitCode = summary.failed + missing.length === 0 ? 0 : 1;
 }

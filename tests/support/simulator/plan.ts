@@ -40,7 +40,7 @@ const scheduledFaults = {
   "disk-stall": [0.2, 3],
   "sync-error": [0.2, 3],
   "disk-full": [0.2, 3],
-  "bit-rot": [0.15, 2],
+  "bit-rot": [0.5, 5],
   "lost-tail": [0.15, 4],
   wipe: [0.15, 2],
   swap: [0.1, 2],
@@ -101,10 +101,11 @@ const rateOfNetworkFault = {
 type NetworkFaultKind = keyof typeof rateOfNetworkFault;
 const networkFaultKinds = Object.keys(rateOfNetworkFault) as readonly NetworkFaultKind[];
 
-export type FaultKind = NetworkFaultKind | "overflow" | ScheduledFaultKind;
+export type FaultKind = NetworkFaultKind | "overflow" | "stranded-leader" | ScheduledFaultKind;
 export const faultKinds: readonly FaultKind[] = [
   ...networkFaultKinds,
   "overflow",
+  "stranded-leader",
   ...scheduledFaultKinds,
 ];
 
@@ -256,6 +257,8 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
     /** Whether the simulated kernels report a closed port in response to a probe. */
     reportsClosedPorts:
       faultRates["forged-refusal"] > 0 || seededRandom(seed + 2 ** 27).below(3) === 0,
+    /** Whether the run begins with faults/stranded-leader.ts, if its other settings allow that. */
+    strandsLeader: servers >= 3 && !without.has("stranded-leader"),
     /** How often each fault occurs per ten election timeouts. 0 disables the fault. */
     faultRates,
     /** The highest feature level of the earlier release on which `oldServers` start. */
@@ -283,7 +286,10 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
     caches,
     snapshots: drawSnapshots(seed, workload.largeValueFraction > 0),
     /** Whether a server with a damaged journal refuses to start or tries to repair it. */
-    damagedJournalPolicy: pick(seededRandom(seed + 2 ** 34), ["refuse", "repair"] as const),
+    damagedJournalPolicy: pickWeighted(seededRandom(seed + 2 ** 34), [
+      ["refuse", 1],
+      ["repair", 4],
+    ] as const),
   };
 }
 
@@ -491,6 +497,7 @@ export function activeFaultKinds(plan: SimulationPlan): readonly FaultKind[] {
   return [
     ...networkFaultKinds.filter((kind) => plan.networkFaults[rateOfNetworkFault[kind]] > 0),
     ...(Number.isFinite(plan.inboxMax) ? (["overflow"] as const) : []),
+    ...(plan.strandsLeader ? (["stranded-leader"] as const) : []),
     ...scheduledFaultKinds.filter((kind) => plan.faultRates[kind] > 0),
   ];
 }

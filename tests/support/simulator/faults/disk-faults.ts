@@ -89,6 +89,8 @@ type PendingDiskFaults = {
 };
 
 export class DiskFaultInjector {
+  /** If false, no disk has space to keep entries for a lagging follower. */
+  hasSpareSpace = true;
   readonly #world: World;
   readonly #electionTimeoutMs: number;
   readonly #pending: ReadonlyMap<NodeId, PendingDiskFaults>;
@@ -108,7 +110,8 @@ export class DiskFaultInjector {
       server.shouldCrashAt = (crashPoint) => this.#shouldCrashAt(pending, crashPoint);
       server.nextSyncMs = () => this.#nextSyncMs(pending);
       // A disk that another program has filled has nothing to spare for lagging followers.
-      server.spareDiskBytes = () => (server.capacity?.diskBytes === 0 ? -Infinity : Infinity);
+      server.spareDiskBytes = () =>
+        this.hasSpareSpace && server.capacity?.diskBytes !== 0 ? Infinity : -Infinity;
       server.hooks.push({
         beforeRead: (file) => this.#disturbJournalRead(server, file),
         onRepaired: () => this.#onRepaired(server),

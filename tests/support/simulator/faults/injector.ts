@@ -21,12 +21,14 @@ import {
   type ScheduledFaultKind,
   scheduledFaultKinds,
 } from "../plan.ts";
+import { StoreWorld } from "../store-world.ts";
 import type { SimulatedClients } from "../workload/clients.ts";
 import { MembershipChanger } from "../workload/membership.ts";
 import { Upgrader } from "../workload/upgrades.ts";
 import type { World } from "../world.ts";
 import { DiskFaultInjector } from "./disk-faults.ts";
 import { createPartition, partitionKinds } from "./network-faults.ts";
+import { type FaultScript, strandLeader } from "./stranded-leader.ts";
 
 const filterableKinds: readonly VisibleKind[] = [
   "append-request",
@@ -48,6 +50,8 @@ const filterableKinds: readonly VisibleKind[] = [
 const wrongTimesMs = [5000, 3_600_000, 365 * 86_400_000];
 /** The maximum skew of a wall clock that is set correctly. */
 const skewMsMax = 20;
+/** When either limit is reached, the random faults begin, even if a script is still waiting. */
+const scriptLimits = { steps: 800, electionTimeouts: 8 } as const;
 
 export class FaultInjector {
   readonly disks: DiskFaultInjector;
@@ -63,6 +67,7 @@ export class FaultInjector {
    * The servers that have begun a graceful shutdown, each with the replica that is shutting down.
    */
   readonly #stopping = new Map<SimServer, SimServer["replica"]>();
+  #script: FaultScript | null = null;
   #running = true;
 
   constructor(world: World, workload: SimulatedClients) {
@@ -79,11 +84,33 @@ export class FaultInjector {
   start(): void {
     const world = this.#world;
     for (const server of world.servers) this.#installHooks(server);
-    const { growsFromOne, faultRates, seed } = world.plan;
+    const { growsFromOne, strandsLeader, faultRates, seed } = world.plan;
+    if (strandsLeader && world instanceof StoreWorld) {
+      const parts = {
+        world,
+        workload: this.#workload,
+        membership: this.#membership,
+        disks: this.disks,
+      };
+      this.#script = strandLeader(parts);
+      return this.#playThenStartFaults(this.#script, () => true);
+    }
     if (!growsFromOne || faultRates.membership === 0 || seed % 4 === 0) return this.#startFaults();
     // Under faults, few clusters would reach three voters before the run ends.
     world.delivery.fullyReliableEnds = new Set(world.addressNames(world.servers));
     this.#growThenStartFaults(world.randomStream("growth"));
+  }
+
+  #playThenStartFaults(script: FaultScript, isReady: () => boolean): void {
+    const { steps, now, plan } = this.#world;
+    const timeouts = now / this.#electionTimeoutMs;
+    if (steps >= scriptLimits.steps || timeouts >= scriptLimits.electionTimeouts) {
+      script.return();
+      return this.#startFaults();
+    }
+    const condition = isReady() ? script.next().value : isReady;
+    if (condition === undefined) return this.#startFaults();
+    this.#after(plan.timing.heartbeatMs / 4, () => this.#playThenStartFaults(script, condition));
   }
 
   #growThenStartFaults(random: Random): void {
@@ -111,6 +138,7 @@ export class FaultInjector {
   /** Stops injecting new faults. Faults that are already in effect remain. */
   stop(): void {
     this.#running = false;
+    this.#script?.return();
     for (const [server, replica] of this.#stopping)
       if (server.replica === replica) this.#world.kill(server);
     this.disks.stop();

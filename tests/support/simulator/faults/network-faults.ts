@@ -292,7 +292,7 @@ function ring(all: readonly string[]): DropRule {
 }
 
 /** Blocks all links between `group` and the other addresses in `all`. */
-function isolateGroup(group: readonly string[], all: readonly string[]): DropRule {
+export function isolateGroup(group: readonly string[], all: readonly string[]): DropRule {
   const inside = new Set(group);
   const known = new Set(all);
   return ({ from, to }) => known.has(from) && known.has(to) && inside.has(from) !== inside.has(to);

@@ -74,7 +74,18 @@ export class MembershipChanger {
     const { growsFromOne } = this.#world.plan;
     if (growsFromOne) this.#followGrowth(leader, random);
     if (random.below(growsFromOne ? 2 : 6) === 0) return this.#loseServer(leader, random);
-    this.#request(leader, this.#drawChange(leader, random), random);
+    this.#request(this.#drawChange(leader, random), random);
+  }
+
+  /** Requests the removal of a random voter. */
+  requestRemoval(leader: RaftState, random: Random): void {
+    const id = pick(random, leader.membership.current.voters);
+    this.#request([{ kind: "remove", id }], random);
+  }
+
+  /** Stops repeating the current request. */
+  giveUp(): void {
+    this.#change = null;
   }
 
   /** Requests the next step toward three voters. Returns true once the cluster has them. */
@@ -88,18 +99,17 @@ export class MembershipChanger {
       learner === undefined
         ? this.#add(this.#world.cluster.server(voters.length + 1))
         : { kind: "promote", id: learner };
-    this.#request(leader, [change], random);
+    this.#request([change], random);
     return false;
   }
 
-  #request(leader: RaftState, changes: readonly ConfigurationChange[], random: Random): void {
+  #request(changes: readonly ConfigurationChange[], random: Random): void {
     if (changes.length === 0) return;
-    const { configurationIndex } = leader.membership;
-    const expectedVersion = random.below(4) === 0 ? null : configurationIndex;
     this.#change = {
       changes,
       random: seededRandom(random.below(2 ** 45)),
-      expectedVersion,
+      // As with a real client, the first attempt has no version, and makes the leader probe the voters.
+      expectedVersion: null,
       elapsedMs: 0,
     };
     this.#world.recordEvent("requests-membership-change", ...changes.map(formatChange));
