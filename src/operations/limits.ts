@@ -197,6 +197,12 @@ export const rateLimitShares = { all: 1 / 4, newNames: 1 / 5 } as const;
 /** The fraction of a quota that the limiters' window counters may use (counter-keys.ts). */
 export const windowCounterShare = 1 / 5;
 
+/**
+ * The share of a reserve for routine writes (store/space/allowances.ts). Window counters keep the
+ * same amount of space in addition (sizes/window-share.ts).
+ */
+export const routineShare = 1 / 8;
+
 /** The fraction of the store's quota that all caches together may use. */
 export const cacheShare = 3 / 4;
 

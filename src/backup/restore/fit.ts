@@ -19,8 +19,8 @@ import {
   savingsOf,
   sizeRulesAt,
 } from "../../operations/sizes/size-rules.ts";
+import { keptWindowBytes } from "../../operations/sizes/window-share.ts";
 import type { SpaceBreakdown } from "../../protocol/status.ts";
-import { keptWindowBytes } from "../../store/space/window-share.ts";
 import { Batches, batchBytesMax } from "../batches.ts";
 
 export type SizeOptions = {

@@ -7,6 +7,8 @@
  * from these rows.
  */
 
+import { routineShare } from "../../operations/limits.ts";
+
 export type Allowance = {
   /** The writes of this kind, as the manual names them. */
   readonly description: string;
@@ -28,12 +30,6 @@ const unlimited = Number.POSITIVE_INFINITY;
 
 /** The share of the store's reserve for running jobs. The rest is kept for locks and sessions. */
 export const jobsShare = 1 / 2;
-
-/**
- * The share of a reserve for routine writes. Window counters keep the same amount of space in
- * addition (window-share.ts).
- */
-export const routineShare = 1 / 8;
 
 const table = {
   ordinary: { description: "Any other write", storeShare: 0, keyShare: 0 },

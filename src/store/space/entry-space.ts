@@ -7,6 +7,7 @@ import type { Revision } from "../../base/ids.ts";
 import { quotaBytesOf } from "../../machine/quota.ts";
 import { reserveBytesOf } from "../../operations/limits.ts";
 import { entryBytesBy } from "../../operations/sizes/size-rules.ts";
+import { keptWindowBytes } from "../../operations/sizes/window-share.ts";
 import { deleteKey, type Keyspace } from "../keys/keyspace.ts";
 import { spaceForEntries } from "./eviction-order.ts";
 import { refusalByKey, refusalByStore, type StoreFull } from "./quota.ts";
@@ -18,7 +19,6 @@ import {
   usedBytes,
   windowCounterBytes,
 } from "./usage.ts";
-import { keptWindowBytes } from "./window-share.ts";
 
 export type NewEntry = {
   readonly key: string;

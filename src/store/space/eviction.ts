@@ -11,6 +11,7 @@ import { quotaBytesOf } from "../../machine/quota.ts";
 import { noLease } from "../../operations/command.ts";
 import { reserveBytesOf } from "../../operations/limits.ts";
 import { entryBytesBy } from "../../operations/sizes/size-rules.ts";
+import { reservedWindowBytes, windowShareBytesOf } from "../../operations/sizes/window-share.ts";
 import type { CacheIndex } from "../caches/cache-index.ts";
 import { type DeletionBudget, deleteKey, type Keyspace } from "../keys/keyspace.ts";
 import { dropData } from "./drop-data.ts";
@@ -26,7 +27,6 @@ import {
   usedBytes,
   windowCounterBytes,
 } from "./usage.ts";
-import { reservedWindowBytes, windowShareBytesOf } from "./window-share.ts";
 
 /** The keys of one index that a command has chosen so far, and the space that they free. */
 class KeyChoice {

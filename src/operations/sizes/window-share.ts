@@ -1,7 +1,6 @@
 /** Determines how much of a quota the limiters' window counters (counter-keys.ts) use. */
-import { windowCounterShare } from "../../operations/limits.ts";
-import type { SizeRules } from "../../operations/sizes/size-rules.ts";
-import { routineShare } from "./allowances.ts";
+import { routineShare, windowCounterShare } from "../limits.ts";
+import type { SizeRules } from "./size-rules.ts";
 
 /** The window counters under one quota, which is the store's or a named key's. */
 export type WindowUsage = Readonly<Record<"windowBytes" | "quotaBytes" | "reserveBytes", number>>;
