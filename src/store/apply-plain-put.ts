@@ -17,10 +17,9 @@ import { itemBytes } from "../operations/sizes/size-rules.ts";
 import type { Actor } from "./access/access-table.ts";
 import { limitHistory } from "./keys/retention.ts";
 import { detachKey } from "./leases/leases.ts";
-import { refuseEntry } from "./space/entry-space.ts";
+import { admitWrite, type SingleWrite } from "./space/admit-write.ts";
 import { trimCaches, usageOf } from "./space/eviction.ts";
-import { makeSpace } from "./space/make-space.ts";
-import { fitsQuotas, shortageOfWrites } from "./space/quota.ts";
+import { fitsQuotas } from "./space/quota.ts";
 import type { Store } from "./store.ts";
 import { markTime } from "./time/revision-times.ts";
 
@@ -87,34 +86,38 @@ function applyOnce(
 ): Reply {
   const lookup = lookupRequest(store.sessions, put, store.time);
   if (lookup.kind === "reply") return lookup.reply;
-  if (mayBeCacheKey(put) && store.level >= cacheCheckLevel) {
-    const key = decodePutKey(put);
-    if (store.keys.isEntry(key)) store.cacheWrites.add({ prefix: key, isExact: true }, index);
-  }
-  const reply = refusePlainPut(store, put, revision) ?? writePlainPut(store, put, revision);
+  const entryKey = entryKeyOf(store, put);
+  if (entryKey !== null && store.level >= cacheCheckLevel)
+    store.cacheWrites.add({ prefix: entryKey, isExact: true }, index);
+  const full =
+    entryKey === null && fitsAsNewKey(store, put)
+      ? null
+      : admitWrite(store, toSingleWrite(put, entryKey ?? decodePutKey(put)), revision);
+  const reply = full ?? writePlainPut(store, put, revision);
   cacheReply(store.sessions, lookup, put.sequence, reply);
   return reply;
 }
 
-/**
- * Returns a "store-full" reply if the put would exceed a quota, or null if the put fits. To avoid a
- * key lookup, a quick check first treats the key as new. If the quick check fails, a full check
- * also counts the space freed by overwriting the old value.
- */
-function refusePlainPut(store: Store, put: EncodedPut, revision: Revision): Reply | null {
-  if (mayBeCacheKey(put)) {
-    const entry = {
-      key: decodePutKey(put),
-      valueLength: put.valueTo - put.valueFrom,
-      hasTtl: false,
-    };
-    if (store.keys.isEntry(entry.key)) return refuseEntry(store, entry, revision);
-  }
-  const bytes = itemBytes(put.keyTo - put.keyFrom, put.valueTo - put.valueFrom);
-  if (!mayBeQueueKey(put) && fitsQuotas(store, bytes)) return null;
-  const write = { value: decodePutValue(put), lease: noLease };
-  return makeSpace(store, shortageOfWrites(store, [[decodePutKey(put), write]]), revision);
+/** Returns the put's key if it is a cache entry's, and otherwise null. */
+function entryKeyOf({ keys }: Store, put: EncodedPut): string | null {
+  if (!mayBeCacheKey(put)) return null;
+  const key = decodePutKey(put);
+  return keys.isEntry(key) ? key : null;
 }
+
+/**
+ * A quick check that needs no key lookup. If it fails, `admitWrite` also counts the space freed by
+ * overwriting the old value.
+ */
+const fitsAsNewKey = (store: Store, put: EncodedPut): boolean =>
+  !mayBeQueueKey(put) &&
+  fitsQuotas(store, itemBytes(put.keyTo - put.keyFrom, put.valueTo - put.valueFrom));
+
+const toSingleWrite = ({ bytes, valueFrom, valueTo }: EncodedPut, key: string): SingleWrite => ({
+  key,
+  value: bytes.subarray(valueFrom, valueTo),
+  lease: noLease,
+});
 
 function writePlainPut(store: Store, put: EncodedPut, revision: Revision): Reply {
   const { keys } = store;

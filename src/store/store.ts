@@ -103,10 +103,9 @@ import { hasLease, type Lease, listLeaseKeys } from "./leases/leases.ts";
 import { dropPayloads } from "./old-levels/level-5-payloads.ts";
 import { answerQueueQuery } from "./queues/queries.ts";
 import { replyBytes } from "./reply-bytes.ts";
-import { refuseEntry } from "./space/entry-space.ts";
+import { admitWrite } from "./space/admit-write.ts";
 import { evictForDeletion, trimCaches, usageOf } from "./space/eviction.ts";
-import { makeSpace } from "./space/make-space.ts";
-import { refuseAuthor, type StoreFull, shortageOfGrowth } from "./space/quota.ts";
+import { refuseAuthor, type StoreFull } from "./space/quota.ts";
 import { isCounter } from "./space/rate-limit-share.ts";
 import { reportedKeyBytes } from "./space/reported-usage.ts";
 import { changeCharges, changeQuota } from "./space/reserve.ts";
@@ -358,18 +357,12 @@ function applyRequest(
 function applyWrite(store: Store, context: EntryContext, operation: WriteOperation): Reply {
   const { revision } = context;
   const { keys } = store;
-  const refuseChange = (key: string, stored: StoredValue, value: Uint8Array): StoreFull | null =>
-    keys.isEntry(key)
-      ? refuseEntry(
-          store,
-          { key, valueLength: value.length, hasTtl: stored.lease !== noLease },
-          revision,
-        )
-      : makeSpace(
-          store,
-          shortageOfGrowth(store, key, value.length - stored.value.length),
-          revision,
-        );
+  const admitChange = (key: string, stored: StoredValue, value: Uint8Array): StoreFull | null =>
+    admitWrite(
+      store,
+      { key, value, lease: stored.lease, replacedLength: stored.value.length },
+      revision,
+    );
   switch (operation.kind) {
     case "put":
       return applyConditionalPut(store, context, operation);
@@ -397,7 +390,7 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
         return { kind: "condition-failed", revision: stored.revision };
       }
       const { lease } = stored;
-      const full = refuseChange(key, stored, value);
+      const full = admitChange(key, stored, value);
       if (full !== null) return full;
       putValue(store, key, value, { revision, lease });
       return { kind: "written", revision, lease };
@@ -420,7 +413,7 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
       const lease =
         stored === undefined || addsExpiry
           ? leaseForPut(store, context, { key, value, expiry })
-          : (refuseChange(key, stored, value) ?? stored.lease);
+          : (admitChange(key, stored, value) ?? stored.lease);
       if (typeof lease !== "number") return lease;
       putValue(store, key, value, { revision, lease });
       return { ...result, revision };

@@ -172,8 +172,7 @@ function attachesEntry({ keys, leases }: Keyspace, { writes }: TransactionView):
 function dropUnfitEntries(view: TransactionView, space: EntrySpace): void {
   for (const [key, write] of view.writes) {
     if (write === null || !view.committed.isEntry(key)) continue;
-    const entry = { key, valueLength: write.value.length, hasTtl: write.lease !== noLease };
-    if (space.take(entry) !== null) view.delete(key);
+    if (space.take(key, write) !== null) view.delete(key);
   }
 }
 

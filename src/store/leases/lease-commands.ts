@@ -13,9 +13,9 @@ import { isLockKey } from "../../operations/lock-keys.ts";
 import { sizeRulesAt } from "../../operations/sizes/size-rules.ts";
 import { deleteKeys, type Keyspace } from "../keys/keyspace.ts";
 import { wakeAfterPauses } from "../queues/pause-expiry.ts";
-import { refuseEntry } from "../space/entry-space.ts";
+import { admitWrite } from "../space/admit-write.ts";
 import { makeSpace } from "../space/make-space.ts";
-import { shortageOfLease, shortageOfWrites } from "../space/quota.ts";
+import { type StoreFull, shortageOfLease } from "../space/quota.ts";
 import type { StoreClock } from "../time/clock.ts";
 import { realTime, wallClockTimeOf } from "../time/clock.ts";
 import { renewTtl, ttlFor } from "./key-ttls.ts";
@@ -130,24 +130,13 @@ export function leaseForPut(
   const { leases } = store;
   const { index, time, owner } = context;
   const { key, value, expiry } = put;
-  const isEntry = store.keys.isEntry(key);
-  const refuseWith = (lease: LeaseId, expiresAt?: number) =>
-    isEntry
-      ? refuseEntry(
-          store,
-          { key, valueLength: value.length, hasTtl: lease !== noLease },
-          context.revision,
-        )
-      : makeSpace(
-          store,
-          shortageOfWrites(store, [[key, { value, lease, expiresAt }]]),
-          context.revision,
-        );
-  if (expiry === null) return refuseWith(noLease) ?? noLease;
+  const admitWith = (lease: LeaseId, expiresAt?: number): StoreFull | null =>
+    admitWrite(store, { key, value, lease, expiresAt }, context.revision);
+  if (expiry === null) return admitWith(noLease) ?? noLease;
   const ttl = expiry.kind === "lease" ? null : ttlFor(key, expiry, context);
   if (ttl !== null) {
     const id = unusedLeaseId(leases, index);
-    const full = refuseWith(id, wallClockTimeOf(context.clock, ttl.deadline));
+    const full = admitWith(id, wallClockTimeOf(context.clock, ttl.deadline));
     if (full === null) leases.ttls.hold(id, ttl);
     return full ?? id;
   }
@@ -156,15 +145,16 @@ export function leaseForPut(
     if (!hasRoomForLease(leases, { usesReserve })) return { kind: "lease-limit", of: "leases" };
     const id = unusedLeaseId(leases, index);
     const { ttlMs } = expiry;
-    return refuseWith(id) ?? createLease(leases, { id, owner, origin: "put", ttlMs, now: time }).id;
+    return admitWith(id) ?? createLease(leases, { id, owner, origin: "put", ttlMs, now: time }).id;
   }
   assert(expiry.kind === "lease", "a moment is no ordinary lease");
   if (!hasLease(leases, expiry.lease)) return { kind: "lease-unknown", lease: expiry.lease };
   const lease = leases.byId.get(expiry.lease);
   if (lease === undefined)
-    return refuseWith(expiry.lease, store.keys.expiryOf(expiry.lease)) ?? expiry.lease;
-  if (isEntry || !hasRoomForKeys(leases, lease, [key])) return { kind: "lease-limit", of: "keys" };
-  return refuseWith(lease.id) ?? lease.id;
+    return admitWith(expiry.lease, store.keys.expiryOf(expiry.lease)) ?? expiry.lease;
+  if (store.keys.isEntry(key) || !hasRoomForKeys(leases, lease, [key]))
+    return { kind: "lease-limit", of: "keys" };
+  return admitWith(lease.id) ?? lease.id;
 }
 
 /**

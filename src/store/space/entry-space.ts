@@ -3,12 +3,12 @@
  * evicted and the data of jobs had given way (eviction-order.ts), which eviction.ts does as far as
  * necessary. Entries never use the reserve, or the space that window counters keep.
  */
-import type { Revision } from "../../base/ids.ts";
 import { quotaBytesOf } from "../../machine/quota.ts";
+import { noLease } from "../../operations/command.ts";
 import { reserveBytesOf } from "../../operations/limits.ts";
 import { entryBytesBy } from "../../operations/sizes/size-rules.ts";
 import { keptWindowBytes } from "../../operations/sizes/window-share.ts";
-import { deleteKey, type Keyspace } from "../keys/keyspace.ts";
+import type { KeyWrite } from "../keys/key-writes.ts";
 import { spaceForEntries } from "./eviction-order.ts";
 import { refusalByKey, refusalByStore, type StoreFull } from "./quota.ts";
 import {
@@ -19,12 +19,6 @@ import {
   usedBytes,
   windowCounterBytes,
 } from "./usage.ts";
-
-export type NewEntry = {
-  readonly key: string;
-  readonly valueLength: number;
-  readonly hasTtl: boolean;
-};
 
 const noGrowth: Growth = { ofStore: 0, ofKey: 0 };
 
@@ -65,32 +59,18 @@ export class EntrySpace {
   }
 
   /** Takes the space for an entry, or returns a "store-full" reply if too little is left. */
-  take({ key, valueLength, hasTtl }: NewEntry): StoreFull | null {
+  take(key: string, { value, lease }: NonNullable<KeyWrite>): StoreFull | null {
     const { keys, quota, keyQuota } = this.#store;
-    const keyBytes = keys.itemBytes(key.length, valueLength);
+    const keyBytes = keys.itemBytes(key.length, value.length);
     if (keyBytes > this.#keyBytes) return refusalByKey(keyQuota!);
     const storeBytes = entryBytesBy(keys.sizeRules, {
       keyLength: key.length,
-      valueLength,
-      hasTtl,
+      valueLength: value.length,
+      hasTtl: lease !== noLease,
     });
     if (storeBytes > this.#storeBytes) return refusalByStore(quota!);
     this.#keyBytes -= keyBytes;
     this.#storeBytes -= storeBytes;
     return null;
   }
-}
-
-/**
- * Checks that a cache entry can be stored. If it cannot, deletes the key's older value, which must
- * not be served any longer, and returns a "store-full" reply.
- */
-export function refuseEntry(
-  store: Keyspace,
-  entry: NewEntry,
-  revision: Revision,
-): StoreFull | null {
-  const full = new EntrySpace(store).take(entry);
-  if (full !== null) deleteKey(store, entry.key, revision);
-  return full;
 }

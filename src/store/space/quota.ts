@@ -8,7 +8,7 @@
  *
  * The first two steps do not count cache entries and window counters, so a write is accepted or
  * refused exactly as in a store without them. entry-space.ts checks the writes of cache entries, and
- * rate-limit-share.ts those of rate limits.
+ * rate-limit-share.ts those of rate limits. The write of a single key enters through admit-write.ts.
  */
 
 import { type Capacity, quotaBytesOf, scarceResource } from "../../machine/quota.ts";

@@ -41,8 +41,8 @@ export const cacheMutants: readonly Mutant[] = [
   {
     name: "cache-keeps-older-value",
     why: "A value that cannot be stored leaves the older one in place.",
-    file: "store/space/entry-space.ts",
-    before: "if (full !== null) deleteKey(store, entry.key, revision);",
+    file: "store/space/admit-write.ts",
+    before: "if (full !== null) deleteKey(store, key, revision);",
     after: "",
   },
   {
