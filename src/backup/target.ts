@@ -116,6 +116,8 @@ type TargetView = {
   readonly signal?: AbortSignal | undefined;
   /** Called with the error before each retry of an S3 request. */
   readonly onRetry?: (error: TargetError) => void;
+  /** Called after a file has been written or removed. */
+  readonly onChanged?: () => void;
 };
 
 const guardText = "This backup is encrypted. This file keeps older releases of rusty-boat away.\n";
@@ -287,6 +289,7 @@ export class BackupTarget {
       if (file === undefined) throw error;
       // The guard file has no contents that matter.
       if (name !== guardFileName) for await (const _ of this.read(file));
+      this.#view.onChanged?.();
       return file;
     } catch {
       throw error;
@@ -306,14 +309,16 @@ export class BackupTarget {
     this.#guard.exists = true;
   }
 
-  #put(name: string, chunks: Chunks): Promise<void> {
+  async #put(name: string, chunks: Chunks): Promise<void> {
     const write = (attempts: Attempts) => this.#storage.write(name, chunks, attempts);
-    return this.#call("write", this.pathOf(name), write);
+    await this.#call("write", this.pathOf(name), write);
+    this.#view.onChanged?.();
   }
 
-  remove(name: string): Promise<void> {
+  async remove(name: string): Promise<void> {
     const remove = (attempts: Attempts) => this.#storage.remove(name, attempts);
-    return this.#call("remove", this.pathOf(name), remove);
+    await this.#call("remove", this.pathOf(name), remove);
+    this.#view.onChanged?.();
   }
 
   /**

@@ -4,6 +4,7 @@
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
+import { OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import type { Disk } from "../storage/disk.ts";
 import {
@@ -20,7 +21,7 @@ import {
   isFormatUnknown,
   nodesInFolder,
 } from "../upgrade/detect-format.ts";
-import { withConversionErrors } from "../upgrade/errors.ts";
+import { incompleteConversionError, withConversionErrors } from "../upgrade/errors.ts";
 import { convertedStateName } from "../upgrade/format1-files.ts";
 import { FolderClaim, readFolder } from "./data-folder.ts";
 import { executableLocks } from "./executable-claim.ts";
@@ -119,8 +120,11 @@ async function convertLocked(
   const { nodes } = request;
   const locks = executableLocks;
   using claim = await FolderClaim.take(folder, { purpose: "convert", nodes, locks, check });
-  return withConversionErrors(folder, () => {
-    const options = optionsFor(claim.openDisk());
-    return convert(planConversion(options), options, () => claim.openOriginals());
-  });
+  const options = withConversionErrors(folder, () => optionsFor(claim.openDisk()));
+  const plan = withConversionErrors(folder, () => planConversion(options));
+  try {
+    return withConversionErrors(folder, () => convert(plan, options, () => claim.openOriginals()));
+  } catch (error) {
+    throw error instanceof OperatorError ? incompleteConversionError(error) : error;
+  }
 }

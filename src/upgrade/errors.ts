@@ -141,6 +141,14 @@ export const interruptedConversionError = (folder: string, node: NodeId): Operat
     suggestions: [{ purpose: "complete it", command: "cluster convert" }],
   });
 
+/** Describes an error that has occurred after the conversion began to write. */
+export const incompleteConversionError = ({ details }: OperatorError): OperatorError =>
+  new OperatorError({
+    ...details,
+    applied: "unknown",
+    effect: "some journals may have been converted; no acknowledged write is lost",
+  });
+
 /** Runs `act`, and converts any `DiskError` into an `OperatorError`. */
 export function withConversionErrors<T>(folder: string, act: () => T): T {
   try {

@@ -2,7 +2,7 @@
  * The last stage of a restore, and the only one that writes. A restore of all keys sets the restore
  * mark, writes the users and named keys, then the data, and removes the mark.
  */
-import { appliedState, OperatorError } from "../../base/error.ts";
+import { OperatorError } from "../../base/error.ts";
 import { pluralize } from "../../base/plural.ts";
 import { cachesPrefix } from "../../operations/cache-keys.ts";
 import { listAllKeys } from "../../operations/command.ts";
@@ -67,7 +67,8 @@ async function explainIncomplete({ basis, writer }: Comparison, error: unknown):
         : repeat,
       ...details.suggestions,
     ],
-    applied: isMarked || writer.done.keys > 0 ? "yes" : appliedState(details),
+    // Otherwise, the caller decides. It may know of a raised revision, or of a batch that is not counted.
+    ...((isMarked || writer.done.keys > 0) && { applied: "yes" }),
     effect: "the keys written so far remain",
   });
 }

@@ -265,3 +265,16 @@ test("--verify fails for an unencrypted backup if it is given a key", async () =
     expect([exit, stderr]).toEqual([1, expect.stringContaining("error[backup-not-encrypted]")]);
   }
 });
+
+test("a restore whose first batch is refused reports the changes of its other requests", async () => {
+  const cluster = new FakeCluster();
+  const submit = cluster.submit.bind(cluster);
+  let batches = 0;
+  cluster.submit = (request, done) =>
+    request.operation.kind === "txn" && batches++ === 0
+      ? done({ kind: "rejected", reason: { kind: "no-leader" }, requestId: null, nodes: [] })
+      : submit(request, done);
+  const { error } = await restore(cluster, "--prefix", "k", "--json");
+  expect(keysWith(cluster, "saved")).not.toEqual([]);
+  expect(error.applied).toBe("yes");
+});

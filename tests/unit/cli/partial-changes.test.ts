@@ -47,6 +47,7 @@ const cases: Record<string, Case> = {
   "client queue remove q": { isPartial: true },
   "client queue remove q --yes": { data: "remove", isPartial: true },
   "cluster key revoke old": {},
+  "cluster key quota old 1MiB": { isPartial: true },
   "cluster restore BACKUP --prefix many/ --overwrite": { data: "delete in parts", isPartial: true },
 };
 
@@ -90,7 +91,7 @@ async function cutOff(line: string, { data = "", stdin = "" }: Case, count: numb
   }
   const contents = async () => {
     const keys = await boat.list({ prefix: "" }, { keysOnly: true });
-    const names = (await boat.namedKeys()).map(({ name }) => name);
+    const names = (await boat.namedKeys()).map(({ name, quotaBytes }) => [name, quotaBytes]);
     return JSON.stringify([keys.map(({ key, revision }) => [key.slice(0, 99), revision]), names]);
   };
   const before = await contents();

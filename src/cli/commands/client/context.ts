@@ -25,7 +25,7 @@ import { usageError } from "../../args/usage-errors.ts";
 import type { CommandContext } from "../../command.ts";
 import { escapeControl } from "../../output/format-values.ts";
 import { createInterruption, Interrupted, Signals } from "../../signals.ts";
-import { CommandChanges } from "./command-changes.ts";
+import { type CommandChanges, withChanges } from "./command-changes.ts";
 import type { ClientContext, CommandConnection } from "./connection.ts";
 
 const commandLineContext: ClientContext = {
@@ -146,20 +146,24 @@ export async function* untilInterrupted<T>(
   }
 }
 
-/** Opens a connection, runs `work`, and closes the connection even if `work` fails. */
+/**
+ * Opens a connection, runs `work`, and closes the connection even if `work` fails. Pass `earlier` if
+ * the command may already have made changes.
+ */
 export async function withConnection<T>(
   { context, args }: { readonly context: CommandContext; readonly args: ClientFlags },
   work: (scope: OperationScope) => Promise<T>,
+  earlier?: CommandChanges,
 ): Promise<T> {
   const connection = await clientOf({ context }).connect(args);
   connection.cluster.client.onOtherStore?.(
     (text) => void context.messages.printLine(`warning: ${escapeControl(text)}`),
   );
-  const changes = new CommandChanges();
   try {
-    return await work({ context, connection, timeoutMs: args.timeout, changes });
-  } catch (error) {
-    throw changes.amend(error);
+    return await withChanges(
+      (changes) => work({ context, connection, timeoutMs: args.timeout, changes }),
+      earlier,
+    );
   } finally {
     connection.close();
   }

@@ -192,7 +192,7 @@ async function runBackup(
   }: CommandInput<typeof backupArgs>["args"],
   printEvent: PrintEvent,
 ): Promise<void> {
-  const { context, connection } = scope;
+  const { context, connection, changes } = scope;
   const progress = createProgress(context.messages);
   const ending = new AbortController();
   void connection.interrupted.then(() => {
@@ -211,7 +211,13 @@ async function runBackup(
   };
   const source = sourceOf(scope);
   let isFirstStore = true;
-  const options = { target: target.with({ signal: ending.signal }), keepMs: keep ?? null, report };
+  const onChanged = (): void =>
+    changes.recordStep(`the changes so far to the files in ${target.location} remain`);
+  const options = {
+    target: target.with({ signal: ending.signal, onChanged }),
+    keepMs: keep ?? null,
+    report,
+  };
   const backup = new Backup({
     ...options,
     source,

@@ -32,6 +32,7 @@ import { duration, flag, option } from "../../args/flag-values.ts";
 import { resolveTarget, type TargetFlags, targetArgs } from "../../args/target.ts";
 import { type CommandContext, command } from "../../command.ts";
 import { pluralize } from "../../output/format-values.ts";
+import { type CommandChanges, withChanges } from "../client/command-changes.ts";
 import { type CommandTimeout, startTimeout } from "./command-timeout.ts";
 import { nodeArg, requestControl } from "./control-commands.ts";
 import { throwIfDenied, throwWithoutQuorum } from "./status-errors.ts";
@@ -54,17 +55,20 @@ const startArgs = { timeout: timeoutArg } as const;
 export const memberArgs = { ...targetArgs, ...startArgs } as const;
 type MemberFlags = TargetFlags & { readonly timeout: number };
 type MemberInput = { readonly args: MemberFlags; readonly context: CommandContext };
-type MemberCall = MemberInput & CommandTimeout;
+type MemberCall = MemberInput & CommandTimeout & { readonly changes: CommandChanges };
 
 /**
- * Starts the command's timeout, and returns the input with that timeout attached. Each step that
- * succeeds restarts the timeout. Otherwise, waiting for a leader or for the status of a dead node
- * could use it up before the change is even sent.
+ * Runs a command's steps, with the command's timeout and changes attached to the input. Each step
+ * that succeeds restarts the timeout. Otherwise, waiting for a leader or for the status of a dead
+ * node could use it up before the change is even sent.
  */
-export const startChange = <Input extends MemberInput>(input: Input): Input & CommandTimeout => ({
-  ...input,
-  ...startTimeout(input, pollTiming.firstAttemptMs),
-});
+export const runChange = <Input extends MemberInput>(
+  input: Input,
+  work: (call: Input & MemberCall) => Promise<void>,
+): Promise<void> =>
+  withChanges((changes) =>
+    work({ ...input, ...startTimeout(input, pollTiming.firstAttemptMs), changes }),
+  );
 
 export const addCommand = command({
   description:
@@ -78,16 +82,16 @@ export const addCommand = command({
     "rusty-boat cluster add": "add a voter",
     "rusty-boat cluster add --learner": "add a non-voting replica",
   },
-  async run(input) {
-    const call = startChange(input);
-    checkHasSupervisor(call.args.data, null);
-    const as = call.args.learner === true ? "learner" : "voter";
-    const node = await startNode(call, { as, replaces: null });
-    const status = await waitForMember(call, node, (members) =>
-      (as === "voter" ? members.voters : [...members.voters, ...members.learners]).includes(node),
-    );
-    return printOutcome(call, { action: "add", node, status });
-  },
+  run: (input) =>
+    runChange(input, async (call) => {
+      checkHasSupervisor(call.args.data, null);
+      const as = call.args.learner === true ? "learner" : "voter";
+      const node = await startNode(call, { as, replaces: null });
+      const status = await waitForMember(call, node, (members) =>
+        (as === "voter" ? members.voters : [...members.voters, ...members.learners]).includes(node),
+      );
+      return printOutcome(call, { action: "add", node, status });
+    }),
 });
 
 export const replaceCommand = command({
@@ -96,20 +100,23 @@ export const replaceCommand = command({
   examples: {
     "rusty-boat cluster replace 3": "start a new node and remove node3",
   },
-  async run(input) {
-    const call = startChange(input);
-    const { node: old } = call.args;
-    checkHasSupervisor(call.args.data, old);
-    await checkIsMember(call, old);
-    const node = await startNode(call, { as: "voter", replaces: old });
-    const status = await waitForMember(
-      call,
-      node,
-      ({ voters, learners }) => voters.includes(node) && ![...voters, ...learners].includes(old),
-    );
-    await removeFromSupervisor(call, old);
-    return printOutcome(call, { action: "replace", node, status });
-  },
+  run: (input) =>
+    runChange(input, async (call) => {
+      const { node: old } = call.args;
+      checkHasSupervisor(call.args.data, old);
+      await checkIsMember(call, old);
+      const node = await startNode(call, { as: "voter", replaces: old });
+      const status = await waitForMember(
+        call,
+        node,
+        ({ voters, learners }) => voters.includes(node) && ![...voters, ...learners].includes(old),
+      );
+      call.changes.recordStep(
+        `node${node} has replaced node${old}, whose process may still be running`,
+      );
+      await removeFromSupervisor(call, old);
+      return printOutcome(call, { action: "replace", node, status });
+    }),
 });
 
 export const removeCommand = command({
@@ -118,20 +125,21 @@ export const removeCommand = command({
   examples: {
     "rusty-boat cluster remove 4": "remove node4",
   },
-  async run(input) {
-    const call = startChange(input);
-    const { args } = call;
-    const { node } = args;
-    // An interrupted `remove` or `replace` can leave a node's process running after the node has
-    // left the cluster. This command must still be able to stop that process. We therefore skip the
-    // membership check if the supervisor manages the node.
-    const { isLocalCluster, nodes } = await resolveTarget(args);
-    if (!isLocalCluster || !nodes.some(({ id }) => id === node)) await checkIsMember(call, node);
-    await requestChange(call, { kind: "change", changes: [{ kind: "remove", id: node }] });
-    await removeFromSupervisor(call, node);
-    const status = await waitForStableMembership(call);
-    return printOutcome(call, { action: "remove", node, status });
-  },
+  run: (input) =>
+    runChange(input, async (call) => {
+      const { args } = call;
+      const { node } = args;
+      // An interrupted `remove` or `replace` can leave a node's process running after the node has
+      // left the cluster. This command must still be able to stop that process. We therefore skip the
+      // membership check if the supervisor manages the node.
+      const { isLocalCluster, nodes } = await resolveTarget(args);
+      if (!isLocalCluster || !nodes.some(({ id }) => id === node)) await checkIsMember(call, node);
+      await requestChange(call, { kind: "change", changes: [{ kind: "remove", id: node }] });
+      call.changes.recordStep(`node${node} was removed, but its process may still be running`);
+      await removeFromSupervisor(call, node);
+      const status = await waitForStableMembership(call);
+      return printOutcome(call, { action: "remove", node, status });
+    }),
 });
 
 export const promoteCommand = command({
@@ -140,13 +148,14 @@ export const promoteCommand = command({
   examples: {
     "rusty-boat cluster promote 4": "after cluster add --learner",
   },
-  async run(input) {
-    const call = startChange(input);
-    const { node } = call.args;
-    await requestChange(call, { kind: "change", changes: [{ kind: "promote", id: node }] });
-    const status = await waitForStableMembership(call);
-    return printOutcome(call, { action: "promote", node, status });
-  },
+  run: (input) =>
+    runChange(input, async (call) => {
+      const { node } = call.args;
+      await requestChange(call, { kind: "change", changes: [{ kind: "promote", id: node }] });
+      call.changes.recordStep(`node${node} was promoted`);
+      const status = await waitForStableMembership(call);
+      return printOutcome(call, { action: "promote", node, status });
+    }),
 });
 
 export const transferCommand = command({
@@ -155,13 +164,14 @@ export const transferCommand = command({
   examples: {
     "rusty-boat cluster transfer 2": "make node2 the leader",
   },
-  async run(input) {
-    const call = startChange(input);
-    const { node } = call.args;
-    await requestChange(call, { kind: "transfer", target: node });
-    const status = await pollStatusUntil(call, ({ leader }) => leader === node);
-    return printOutcome(call, { action: "transfer", node, status });
-  },
+  run: (input) =>
+    runChange(input, async (call) => {
+      const { node } = call.args;
+      await requestChange(call, { kind: "transfer", target: node });
+      call.changes.recordStep(`the leadership was transferred to node${node}`);
+      const status = await pollStatusUntil(call, ({ leader }) => leader === node);
+      return printOutcome(call, { action: "transfer", node, status });
+    }),
 });
 
 type MembershipOutcome = {
@@ -256,6 +266,7 @@ async function startNode(
   const { added } = await askSupervisor(call, { kind: "add", ...options });
   call.patience.restart();
   const node = must(added, "the reply to `add` contains the id of the new node");
+  call.changes.recordStep(`node${node} was started, and may have become a member`);
   await call.context.messages.printLine(`started node${node}, which now joins the cluster`);
   return node;
 }

@@ -53,6 +53,7 @@ import { countIn, filePath, flag, nodeName, option } from "../../args/flag-value
 import { invalidValue, usageError } from "../../args/usage-errors.ts";
 import { type CommandContext, command } from "../../command.ts";
 import { pluralize, shellQuote } from "../../output/format-values.ts";
+import { type CommandChanges, withChanges } from "../client/command-changes.ts";
 import { exitCodeWithoutLog } from "./convert.ts";
 
 export const recoverCommand = command({
@@ -81,10 +82,12 @@ export const recoverCommand = command({
       ...new Set([...nodesInFolder(names), ...rescuedNodes(names), ...snapshotNodes(names)]),
     ].sort((a, b) => a - b);
     if (nodes.length === 0) throw withRescueAdvice(noReadableLogError(args.data, []), args.data);
-    const report = await withClaimedDisk(args.data, { purpose: "recover", nodes }, (disk) =>
-      recover(disk, nodes, args),
-    );
-    return printReport(context, report);
+    return withChanges(async (changes) => {
+      const report = await withClaimedDisk(args.data, { purpose: "recover", nodes }, (disk) =>
+        recover(disk, { nodes, args, changes }),
+      );
+      return printReport(context, report);
+    });
   },
 });
 
@@ -98,8 +101,15 @@ type RecoverFlags = {
 
 async function recover(
   disk: Disk,
-  nodes: readonly NodeId[],
-  args: RecoverFlags,
+  {
+    nodes,
+    args,
+    changes,
+  }: {
+    readonly nodes: readonly NodeId[];
+    readonly args: RecoverFlags;
+    readonly changes: CommandChanges;
+  },
 ): Promise<RecoveryReport> {
   const candidates = nodes.map((node) =>
     isFormat1(disk, node)
@@ -130,7 +140,7 @@ async function recover(
     });
   }
   const plan = planRecoveredCluster(args, source);
-  const hasRevokedKeys = await writeRecoveredCluster(disk, source.node, plan);
+  const hasRevokedKeys = await writeRecoveredCluster(disk, { from: source.node, plan, changes });
   return { ...report, created: plan, hasRevokedKeys };
 }
 
@@ -173,7 +183,14 @@ function planRecoveredCluster(args: RecoverFlags, source: ReadableCandidate): Cl
  * Writes the new cluster's files, giving every node a copy of the log and snapshot of node `from`.
  * Returns whether the recovery revokes the named keys.
  */
-async function writeRecoveredCluster(old: Disk, from: NodeId, plan: ClusterPlan): Promise<boolean> {
+async function writeRecoveredCluster(
+  old: Disk,
+  {
+    from,
+    plan,
+    changes,
+  }: { readonly from: NodeId; readonly plan: ClusterPlan; readonly changes: CommandChanges },
+): Promise<boolean> {
   const { dataFolder, file } = plan;
   const { clusterId: cluster } = file;
   const nodes = file.nodes.map(({ id }) => id);
@@ -198,6 +215,9 @@ async function writeRecoveredCluster(old: Disk, from: NodeId, plan: ClusterPlan)
   };
   const journal = planJournal(old);
   await withClaimedDisk(dataFolder, { purpose: "recover", nodes }, (disk, claim) => {
+    changes.recordStep(
+      `${dataFolder} contains an incomplete cluster; empty it before you run the command again`,
+    );
     for (const node of nodes) {
       checkNotCopied(disk, node);
       const identity = { node, cluster, incarnation: randomId() };
@@ -207,6 +227,7 @@ async function writeRecoveredCluster(old: Disk, from: NodeId, plan: ClusterPlan)
     }
     writeClusterFile(claim.folder, file);
   });
+  changes.recordStep(`the new cluster was created in ${dataFolder}`);
   return revokesKeys(journal.entries);
 }
 

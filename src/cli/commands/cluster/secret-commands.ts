@@ -42,6 +42,7 @@ import {
 import { type CommandContext, command } from "../../command.ts";
 import { canAsk, confirm } from "../../confirm.ts";
 import { withClusterFlags } from "../../output/format-error.ts";
+import { type CommandChanges, withChanges } from "../client/command-changes.ts";
 import { withConnection } from "../client/context.ts";
 import { execute } from "../client/run-operation.ts";
 import { type CommandTimeout, startTimeout } from "./command-timeout.ts";
@@ -90,65 +91,70 @@ export const rotateSecretCommand = command({
       "the command tells you when to copy the file to the other machines",
   },
   refusedVariables: ["keep-old"],
-  async run({ args, context }) {
-    const path = await secretFileOf(args);
-    const timeout = startTimeout({ args, context }, pollTiming.firstAttemptMs);
-    const rotation = { args, path, context, ...timeout };
-    let [newest, old] = readPeerSecrets(path) as readonly [Secret, Secret?];
-    if (isPipedInput(path)) throw pipedSecretError(path);
-    const removesOld = args["keep-old"] !== true;
-    const needsConsent = removesOld && args.yes !== true;
-    if (old === undefined && !(await isOldSecretAccepted(rotation, newest))) {
-      if (needsConsent && !canAsk(context)) {
-        const keys = await findKeysOfOldSecret(rotation, null);
-        if (keys?.length !== 0) throw notConfirmedError(keys);
+  run: ({ args, context }) =>
+    withChanges(async (changes) => {
+      const path = await secretFileOf(args);
+      const timeout = startTimeout({ args, context }, pollTiming.firstAttemptMs);
+      const rotation = { args, path, context, changes, ...timeout };
+      let [newest, old] = readPeerSecrets(path) as readonly [Secret, Secret?];
+      if (isPipedInput(path)) throw pipedSecretError(path);
+      const removesOld = args["keep-old"] !== true;
+      const needsConsent = removesOld && args.yes !== true;
+      if (old === undefined && !(await isOldSecretAccepted(rotation, newest))) {
+        if (needsConsent && !canAsk(context)) {
+          const keys = await findKeysOfOldSecret(rotation, null);
+          if (keys?.length !== 0) throw notConfirmedError(keys);
+        }
+        [newest, old] = [createSecret(), newest];
+        writeSecrets(path, [newest, old]);
+        changes.recordStep(
+          `${path} has both the new and the old secret; you can safely continue later`,
+        );
       }
-      [newest, old] = [createSecret(), newest];
-      writeSecrets(path, [newest, old]);
-    }
-    const id = idOf(newest);
-    if (old !== undefined)
+      const id = idOf(newest);
+      if (old !== undefined)
+        await waitForNodes(rotation, {
+          goal: "to accept the new secret",
+          isDone: (ids) => ids.includes(id),
+          next: [
+            {
+              purpose: "then continue",
+              command: "cluster rotate-secret",
+              options: args["keep-old"] === true ? { "keep-old": true } : {},
+            },
+          ],
+        });
+      const keys = await findKeysOfOldSecret(rotation, id);
+      const printOutcome = (outcome: string): Promise<void> =>
+        context.output.print({
+          text: () => outcome,
+          json: () => ({ ok: true, secret: id, outcome, keysToReissue: keys }),
+        });
+      const isAtRisk = keys?.length !== 0;
+      if (isAtRisk && needsConsent && old !== undefined && !canAsk(context))
+        throw notConfirmedError(keys);
+      if (isAtRisk)
+        await context.messages.printLine(withClusterFlags(describeInvalidatedKeys(keys), args));
+      if (old !== undefined) {
+        if (!removesOld) return printOutcome("all nodes accept both the new and the old secret");
+        if (isAtRisk && needsConsent) {
+          const askedAt = performance.now();
+          if (!(await confirm("Remove the old secret now?"))) throw keptError();
+          rotation.patience.extendBy(performance.now() - askedAt);
+          if (keys !== null) await checkNoOtherKeys(rotation, { newId: id, shown: keys });
+        }
+        writeSecrets(path, [newest]);
+        changes.recordStep(`${path} has only the new secret; you can safely continue later`);
+      }
       await waitForNodes(rotation, {
-        goal: "to accept the new secret",
-        isDone: (ids) => ids.includes(id),
-        next: [
-          {
-            purpose: "then continue",
-            command: "cluster rotate-secret",
-            options: args["keep-old"] === true ? { "keep-old": true } : {},
-          },
-        ],
+        goal: "to reject the old secret",
+        isDone: (ids) => ids.join() === id,
       });
-    const keys = await findKeysOfOldSecret(rotation, id);
-    const printOutcome = (outcome: string): Promise<void> =>
-      context.output.print({
-        text: () => outcome,
-        json: () => ({ ok: true, secret: id, outcome, keysToReissue: keys }),
-      });
-    const isAtRisk = keys?.length !== 0;
-    if (isAtRisk && needsConsent && old !== undefined && !canAsk(context))
-      throw notConfirmedError(keys);
-    if (isAtRisk)
-      await context.messages.printLine(withClusterFlags(describeInvalidatedKeys(keys), args));
-    if (old !== undefined) {
-      if (!removesOld) return printOutcome("all nodes accept both the new and the old secret");
-      if (isAtRisk && needsConsent) {
-        const askedAt = performance.now();
-        if (!(await confirm("Remove the old secret now?"))) throw keptError();
-        rotation.patience.extendBy(performance.now() - askedAt);
-        if (keys !== null) await checkNoOtherKeys(rotation, { newId: id, shown: keys });
-      }
-      writeSecrets(path, [newest]);
-    }
-    await waitForNodes(rotation, {
-      goal: "to reject the old secret",
-      isDone: (ids) => ids.join() === id,
-    });
-    await printOutcome("all nodes use the new secret; the old one is no longer valid");
-    await context.messages.printLine(
-      "applications that use a key from `cluster client-secret` need a new key derived from the new secret",
-    );
-  },
+      await printOutcome("all nodes use the new secret; the old one is no longer valid");
+      await context.messages.printLine(
+        "applications that use a key from `cluster client-secret` need a new key derived from the new secret",
+      );
+    }),
 });
 
 const pipedSecretError = (path: string): OperatorError =>
@@ -181,18 +187,21 @@ async function findKeysOfOldSecret(
   rotation: Rotation,
   newId: string | null,
 ): Promise<readonly string[] | null> {
-  const { args, context, patience } = rotation;
+  const { args, context, patience, changes } = rotation;
   const { nodes } = await queryAnyNode(rotation);
   if (nodes.every(({ status }) => status === null)) return null;
   const secrets = nodes.flatMap(({ status }) => status?.secrets ?? []);
   const { attemptMs, remainingMs } = patience;
   const timeout = Math.max(attemptMs, Math.min(listAttempts * attemptMs, remainingMs));
   try {
-    const principals = await withConnection({ context, args: { ...args, timeout } }, (scope) =>
-      readPrincipals(
-        async (operation) =>
-          (await execute(scope, { name: "the list of named keys", operation })).reply,
-      ),
+    const principals = await withConnection(
+      { context, args: { ...args, timeout } },
+      (scope) =>
+        readPrincipals(
+          async (operation) =>
+            (await execute(scope, { name: "the list of named keys", operation })).reply,
+        ),
+      changes,
     );
     return principals.flatMap(({ name, key }) => {
       if (key === null || (key.expiresAt ?? Number.POSITIVE_INFINITY) <= Date.now()) return [];
@@ -305,6 +314,7 @@ type Rotation = CommandTimeout & {
   readonly args: TargetFlags;
   readonly path: string;
   readonly context: CommandContext;
+  readonly changes: CommandChanges;
 };
 
 type Step = {

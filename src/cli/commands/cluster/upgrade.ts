@@ -17,7 +17,7 @@ import { reservedPrefixes } from "../../../operations/rights.ts";
 import { resolveTarget } from "../../args/target.ts";
 import { command } from "../../command.ts";
 import { levelOf } from "../../output/status-table.ts";
-import { memberArgs, requestChange, startChange } from "./members.ts";
+import { memberArgs, requestChange, runChange } from "./members.ts";
 import { throwWithoutQuorum } from "./status-errors.ts";
 
 export const upgradeCommand = command({
@@ -28,28 +28,28 @@ export const upgradeCommand = command({
     "rusty-boat cluster upgrade --nodes 10.0.0.1:7101 --secret-file secret":
       "after the last node has been upgraded",
   },
-  async run(input) {
-    const call = startChange(input);
-    const target = await resolveTarget(call.args);
-    // The upgrade needs a response from every member. The wait is limited to `silenceMs`, so that
-    // an unresponsive member is reported quickly.
-    const patience = call.patience.limitedTo(call.silenceMs);
-    const status = await queryPatiently(target, patience, isDecided);
-    throwWithoutQuorum(status, target);
-    const before = must(levelOf(status), "a leader is a member");
-    const { level: from, possible: level, latest } = before;
-    if (level === from && before.hasReservedKeys) throw reservedKeysError(before);
-    if (level === from && level < latest) throw heldBackError(before);
-    call.patience.restart();
-    if (level > from) await requestChange(call, { kind: "upgrade", level });
-    await call.context.output.print({
-      text: () =>
-        level > from
-          ? `raised the feature level from ${from} to ${level}`
-          : `the feature level is already ${level}`,
-      json: () => ({ ok: true, action: "upgrade", from, level }),
-    });
-  },
+  run: (input) =>
+    runChange(input, async (call) => {
+      const target = await resolveTarget(call.args);
+      // The upgrade needs a response from every member. The wait is limited to `silenceMs`, so that
+      // an unresponsive member is reported quickly.
+      const patience = call.patience.limitedTo(call.silenceMs);
+      const status = await queryPatiently(target, patience, isDecided);
+      throwWithoutQuorum(status, target);
+      const before = must(levelOf(status), "a leader is a member");
+      const { level: from, possible: level, latest } = before;
+      if (level === from && before.hasReservedKeys) throw reservedKeysError(before);
+      if (level === from && level < latest) throw heldBackError(before);
+      call.patience.restart();
+      if (level > from) await requestChange(call, { kind: "upgrade", level });
+      await call.context.output.print({
+        text: () =>
+          level > from
+            ? `raised the feature level from ${from} to ${level}`
+            : `the feature level is already ${level}`,
+        json: () => ({ ok: true, action: "upgrade", from, level }),
+      });
+    }),
 });
 
 /**
