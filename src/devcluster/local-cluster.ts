@@ -471,6 +471,7 @@ export class LocalCluster {
       reason: lastErrorText(this.#logPath(node)),
       suggestions: [{ command: `cluster logs ${node}` }],
       exitCode: exitCodes.environment,
+      applied: "yes",
     });
   }
 

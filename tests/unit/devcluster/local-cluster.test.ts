@@ -102,6 +102,12 @@ test("a restart waits until the node responds, no matter how many polls that tak
   expect(restarted.value.states[2]).toBe("running");
 });
 
+test("a restart counts as applied even if the node does not respond", async () => {
+  const { cluster, time } = await startCluster();
+  const error = await time.finish(cluster.execute({ kind: "restart", node: 2 }));
+  expect(error.details).toMatchObject({ code: "node-not-responding", applied: "yes" });
+});
+
 test("a removed node is forgotten, and its ID is not reused", async () => {
   const { cluster, savedIds } = await startCluster();
   await cluster.execute({ kind: "remove", node: 3 });
