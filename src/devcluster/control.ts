@@ -66,6 +66,8 @@ export type ClusterReady = {
 
 export type ClusterState = {
   readonly ready: ClusterReady | null;
+  /** The web UI is served before the cluster has a leader. */
+  readonly page: ClusterReady["page"];
   readonly states: Readonly<Record<string, string>>;
   readonly partition: string | null;
   readonly added: NodeId | null;

@@ -251,6 +251,7 @@ export class LocalCluster {
     return {
       added,
       ready: this.#readyInfo,
+      page: this.#page,
       states: Object.fromEntries(this.nodes.map(({ id, state }) => [id, state])),
       partition: partition === null ? null : formatPartition(partition),
       faults: this.#faults,

@@ -1,12 +1,14 @@
 /** Entry point of the web UI for a real cluster, as served by a node. */
 import { effect, signal } from "@preact/signals";
-import { render } from "preact";
+import { type ComponentChildren, render } from "preact";
 import { errorMessage } from "../base/error.ts";
+import { askForConfirmation } from "./components/confirmation.tsx";
 import { ignoreRepeatedClicks } from "./components/repeated-clicks.ts";
+import { SubjectName } from "./components/subject.tsx";
 import { Console } from "./console/console.tsx";
 import { keepFocus } from "./console/focus.ts";
 import { navigate, type Route, readAddress, route } from "./console/route.ts";
-import { discardAllDrafts, hasUnsavedDrafts, showDraftsOf } from "./drafts.ts";
+import { discardAllDrafts, hasUnsavedDrafts, ownUnsavedDrafts, showDraftsOf } from "./drafts.tsx";
 import { upperFirst } from "./format.ts";
 import { LiveCluster } from "./live/live-cluster.ts";
 import { openSession, type Session, Unavailable } from "./live/session.ts";
@@ -101,7 +103,30 @@ async function open(key: string): Promise<void> {
   }
 }
 
-function signOut(): void {
+function describeUnsavedDrafts(): ComponentChildren {
+  const own = ownUnsavedDrafts();
+  if (own.length === 0) return "This tab has unsaved edits from a sign-in with another key.";
+  return (
+    <>
+      You have not saved your changes to{" "}
+      {own.map(({ serial, subject }, at) => (
+        <span key={serial}>
+          {at === 0 ? "" : at === own.length - 1 ? " and " : ", "}
+          <SubjectName subject={subject} />
+        </span>
+      ))}
+      .
+    </>
+  );
+}
+
+async function signOut(): Promise<void> {
+  const question = {
+    title: "Sign out, and discard the unsaved edits?",
+    text: describeUnsavedDrafts(),
+    action: "Discard and sign out",
+  };
+  if (hasUnsavedDrafts() && !(await askForConfirmation(question))) return;
   sessionStorage.removeItem(keyName);
   discardAllDrafts();
   location.reload();

@@ -64,7 +64,8 @@ export async function changeConfirmedJobs(
   if (asked === 0) return { asked, changed: 0, spared: 0 };
   await ask(describeSelection(checkSelector(change.selector, change.call), asked));
   const changed = await covered.change(reportingJobs(root, onProgress));
-  return { asked, changed, spared: await countSelected(root, keys, change) };
+  const matching = await countSelected(root, keys, change);
+  return { asked, changed, spared: matching + (await covered.countAdvanced(asked - changed)) };
 }
 
 const allJobs: readonly BulkChange[] = [
@@ -113,7 +114,24 @@ export async function removeConfirmedQueue(
   const isRemoved = await removeEmptyQueue(root, keys, revision);
   let spared = 0;
   if (!isRemoved) for (const change of allJobs) spared += await countSelected(root, keys, change);
-  return { asked, changed, spared, removedSchedules, isRemoved };
+  const settings = isRemoved ? [] : await describeSettings(root, keys);
+  return { asked, changed, spared, removedSchedules, isRemoved, settings };
+}
+
+/** Names what a queue has apart from its jobs. */
+async function describeSettings(root: KeyCalls, keys: QueueKeys): Promise<string[]> {
+  const [schedules, pausedGroups, pause, limits] = await Promise.all([
+    listSchedules({ root }, keys, {}),
+    root.count({ prefix: keys.pausedGroup }),
+    root.get(keys.paused),
+    root.get(keys.limits),
+  ]);
+  return [
+    schedules.length > 0 && pluralize(schedules.length, "schedule"),
+    limits !== null && "its limits",
+    pause !== null && "its pause",
+    pausedGroups > 0 && pluralize(pausedGroups, "paused group"),
+  ].filter((text) => text !== false);
 }
 
 /** Removes a queue, unless it has a job, a schedule, or a setting that is newer than `revision`. */
@@ -159,6 +177,8 @@ class CoveredJobs {
   readonly #moment: Moment;
   /** The covered running jobs, named by `runOfKey`. */
   readonly #runs = new Set<string>();
+  /** The runs at the time of the question, even if they are not covered. */
+  #earlierRuns: ReadonlySet<string> = new Set();
 
   static async read(root: KeyCalls, keys: QueueKeys, change: BulkChange): Promise<CoveredJobs> {
     const revision = await presentRevision(root, keys.failed, {});
@@ -182,15 +202,40 @@ class CoveredJobs {
       this.count = await countSelected(this.#root, keys, this.#coveredSweep);
       return;
     }
-    const keysOnly = this.#selection.olderThanMs === undefined;
     // The running jobs are read first, so that a job that starts meanwhile is not counted twice.
-    if (this.#selects("running"))
-      for await (const page of this.#root.pages({ prefix: keys.anyRunning }, { keysOnly }))
-        for (const entry of page)
-          if (this.#matches(entry, parseRunning(keys, entry.key).group))
-            this.#runs.add(runOfKey(keys, entry.key));
+    this.#earlierRuns = await this.#readRuns();
+    if (this.#selects("running")) for (const run of this.#earlierRuns) this.#runs.add(run);
     this.count = this.#runs.size;
-    for await (const page of this.#queuedPages(keysOnly)) this.count += page.length;
+    for await (const page of this.#queuedPages(this.#keysOnly)) this.count += page.length;
+  }
+
+  get #keysOnly(): boolean {
+    return this.#selection.olderThanMs === undefined;
+  }
+
+  /** Returns the runs of the jobs that have the selected group and age. */
+  async #readRuns(): Promise<Set<string>> {
+    const keys = this.#keys;
+    const runs = new Set<string>();
+    const options = { keysOnly: this.#keysOnly };
+    for await (const page of this.#root.pages({ prefix: keys.anyRunning }, options))
+      for (const entry of page)
+        if (this.#matches(entry, parseRunning(keys, entry.key).group))
+          runs.add(runOfKey(keys, entry.key));
+    return runs;
+  }
+
+  /**
+   * Returns how many of the `missed` jobs, which were covered but not changed, can have become due
+   * or started. They are still in the queue, but the selector no longer matches them.
+   */
+  async countAdvanced(missed: number): Promise<number> {
+    const { call, selector } = this.#change;
+    if (missed <= 0 || call !== "cancel" || this.#selects("running")) return 0;
+    const waiting = { call, selector: { ...selector, state: "waiting" } } as const;
+    const due = this.#selects("waiting") ? 0 : await countSelected(this.#root, this.#keys, waiting);
+    const started = (await this.#readRuns()).difference(this.#earlierRuns).size;
+    return Math.min(missed, due + started);
   }
 
   /** Changes the jobs that are still covered, and returns their number. */

@@ -41,13 +41,15 @@ export type Selection = {
   readonly olderThanMs: number | undefined;
 };
 
-/** @internal The numbers of jobs that the question named, that were changed, and that still match. */
+/** @internal The numbers of jobs that the question named, that were changed, and that were left alone. */
 export type ConfirmedChange = Readonly<Record<"asked" | "changed" | "spared", number>>;
 
 /** @internal The queue is removed only if nothing is left in it. */
 export type ConfirmedRemoval = ConfirmedChange & {
   readonly removedSchedules: number;
   readonly isRemoved: boolean;
+  /** What the queue still has apart from jobs, such as "1 schedule". */
+  readonly settings: readonly string[];
 };
 
 /** @internal What a bulk call does, and to which jobs. */

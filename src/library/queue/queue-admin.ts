@@ -126,6 +126,13 @@ export class QueueAdmin {
     this.#keys = keysOfQueue(name);
   }
 
+  /** Returns an ID for a job that may have to be sent again, because its first try got no reply. */
+  static randomId(): string {
+    return systemRandom()
+      .below(2 ** 48)
+      .toString(16);
+  }
+
   // The queue
 
   exists(): Promise<boolean> {
@@ -288,8 +295,8 @@ export class QueueAdmin {
     return current?.name === shown.name && definitionOf(current) !== definitionOf(shown);
   }
 
-  runSchedule(name: string): Promise<ManualRun> {
-    return runSchedule({ ...this.#calls, random: systemRandom() }, this.#keys, name);
+  runSchedule(name: string, suffix = QueueAdmin.randomId()): Promise<ManualRun> {
+    return runSchedule(this.#calls, this.#keys, { name, suffix });
   }
 
   removeSchedule(name: string): Promise<boolean> {

@@ -178,11 +178,16 @@ export function describeConfirmed(
   return `${jobs} ${done}; left alone ${formatJobCount(spared)} that may have arrived or changed after the question`;
 }
 
-/** @internal Says what was deleted from a queue that has not been removed. */
+/** @internal Says what was deleted from a queue that has not been removed, and what remains. */
 export function describePartialRemoval(removal: ConfirmedRemoval): string {
-  const jobs = describeConfirmed(removal, "deleted");
-  if (removal.removedSchedules === 0) return jobs;
-  return `${pluralize(removal.removedSchedules, "schedule")} deleted; ${jobs}`;
+  const { removedSchedules, settings } = removal;
+  return [
+    ...(removedSchedules === 0 ? [] : [`${pluralize(removedSchedules, "schedule")} deleted`]),
+    describeConfirmed(removal, "deleted"),
+    ...(settings.length === 0
+      ? []
+      : [`the queue still has ${new Intl.ListFormat("en").format(settings)}`]),
+  ].join("; ");
 }
 
 /** @internal */

@@ -63,7 +63,7 @@ export function explainUsage(measured: MeasuredQueue): {
     };
   if (waiting + delayed === 0)
     return {
-      content: "mostly waiting and delayed jobs",
+      content: "mostly unfinished jobs",
       remedy: [
         "more workers would clear the waiting ones, and ",
         run("cancel", { state: "waiting" }),

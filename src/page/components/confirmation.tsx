@@ -4,7 +4,7 @@
  */
 import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
-import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
+import { useLayoutEffect, useRef } from "preact/hooks";
 
 type Prompt = {
   readonly title: ComponentChildren;
@@ -46,12 +46,13 @@ export const askToChoose = <Chosen extends Choice>(
 export const askForConfirmation = async (question: Question): Promise<boolean> =>
   (await askToChoose(question, [{ label: question.action }])) !== null;
 
-export function Confirmation() {
+/** A question is cancelled when `screen` changes, because its subject is then out of sight. */
+export function Confirmation({ screen }: { readonly screen?: unknown }) {
   const dialog = useRef<HTMLDialogElement>(null);
   const prompt = open.value;
   useLayoutEffect(() => dialog.current?.showModal(), [prompt]);
-  // The next user must not find this user's question.
-  useEffect(() => () => settle(null), []);
+  // This also runs at the end of a sign-in: the next user must not find this user's question.
+  useLayoutEffect(() => () => settle(null), [screen]);
   if (prompt === null) return null;
   const close = (chosen: Choice | null): void => {
     dialog.current?.close();

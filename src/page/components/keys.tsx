@@ -5,7 +5,7 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { nextRevision, type Revision } from "../../base/ids.ts";
-import { DraftSlot } from "../drafts.ts";
+import { DraftSlot } from "../drafts.tsx";
 import { formatCount, formatKey, formatNumber, formatTime, toKey, upperFirst } from "../format.ts";
 import { useLoaded } from "../loading.ts";
 import { previewOf } from "../model/folders.ts";

@@ -10,12 +10,14 @@ import { Keys } from "../components/keys.tsx";
 import { WithCommands } from "../components/stored-text.tsx";
 import { clusterAt } from "../model/cluster-view.ts";
 import { currentSource } from "../state.ts";
-import { Link, Message, useShortcuts } from "./controls.tsx";
+import { Link, useShortcuts } from "./controls.tsx";
 import { KeysView } from "./keys-view.tsx";
 import { LocksView } from "./locks-view.tsx";
+import { Messages } from "./messages.tsx";
 import { OperationView } from "./operation-view.tsx";
 import { QueuesView } from "./queues/queues-view.tsx";
 import { navigate, type Route, route, routeTo, routeToKey, views } from "./route.ts";
+import { UnconfirmedSaves } from "./saves.tsx";
 import { liveCluster } from "./store.ts";
 import { FullStoreNotice } from "./store-space.tsx";
 
@@ -69,8 +71,9 @@ export function Console({ onSignOut }: { readonly onSignOut: () => void }) {
       {view === "locks" ? <LocksView /> : null}
       {view === "queues" ? <QueuesView /> : null}
       {view === "operation" ? <OperationView /> : null}
-      <Message />
-      <Confirmation />
+      <Messages />
+      <UnconfirmedSaves />
+      <Confirmation screen={route.value} />
     </>
   );
 }

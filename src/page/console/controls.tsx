@@ -1,17 +1,19 @@
 /**
  * Components and hooks shared by all views of the web UI: links, paging, loading and error states,
- * notifications and keyboard shortcuts.
+ * actions and keyboard shortcuts.
  */
-import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { errorMessage } from "../../base/error.ts";
-import { BoatError, hasCode } from "../../library/errors.ts";
+import { hasCode } from "../../library/errors.ts";
+import { partialChangeOf } from "../../library/running-calls.ts";
 import { askForConfirmation, type Question } from "../components/confirmation.tsx";
 import { WithCommands } from "../components/stored-text.tsx";
-import type { Draft } from "../drafts.ts";
+import type { Subject } from "../components/subject.tsx";
+import { type Draft, mayBeApplied } from "../drafts.tsx";
 import { upperFirst } from "../format.ts";
 import { type Loaded, ownWrites } from "../loading.ts";
+import { report } from "./messages.tsx";
 import { formatRoute, navigate, type Route } from "./route.ts";
 
 export function Link(props: {
@@ -97,44 +99,6 @@ export function ReadingState({ loaded }: { readonly loaded: Loaded<unknown> }) {
   );
 }
 
-// Notifications.
-
-const message = signal<{ readonly text: string; readonly isError: boolean } | null>(null);
-const messageMs = 5000;
-
-export function report(text: string, { isError = false } = {}): void {
-  const shown = { text, isError };
-  message.value = shown;
-  if (isError) return;
-  setTimeout(() => {
-    if (message.value === shown) message.value = null;
-  }, messageMs);
-}
-
-/** Notification with the result of the user's last action. Errors stay visible until dismissed. */
-export function Message() {
-  const { value } = message;
-  const close = (): void => {
-    message.value = null;
-  };
-  // The next user must not find this user's message.
-  useEffect(() => close, []);
-  return (
-    <div class="message" role="status">
-      {value === null ? null : (
-        <p class="notice" data-state={value.isError ? "broken" : "well"}>
-          <span>{value.isError ? <WithCommands text={value.text} /> : value.text}</span>
-          {value.isError ? (
-            <button type="button" onClick={close}>
-              Close
-            </button>
-          ) : null}
-        </p>
-      )}
-    </div>
-  );
-}
-
 /** Ends an action without a message, because the user has cancelled it. */
 export class Declined extends Error {}
 
@@ -153,23 +117,31 @@ export const suggestBelowLevel =
     );
   };
 
+/** Describes why an action has failed, and what it has changed. */
+function describeFailure(error: unknown): string {
+  const partial = partialChangeOf(error);
+  const reason = upperFirst(errorMessage(partial?.stoppedBy ?? error));
+  if (partial?.hasChanged === true)
+    return `${reason}. The action stopped partway: ${partial.done}. Check the result before you try again.`;
+  return mayBeApplied(error)
+    ? `${reason}. The change may have been applied, or may still be. Check the result before you try again.`
+    : `${reason}. Nothing was changed.`;
+}
+
 /**
  * Hook that runs one action at a time. The action's result message or error is shown as a
  * notification.
  */
 export function useAction() {
   const [isBusy, setIsBusy] = useState(false);
-  const run = async (action: () => Promise<string | null>): Promise<void> => {
+  const run = async (action: () => Promise<string | null>, subject?: Subject): Promise<void> => {
     if (isBusy) return;
     setIsBusy(true);
     try {
       const text = await action();
-      if (text !== null) report(text);
+      if (text !== null) report(text, { subject });
     } catch (error) {
-      const isUnknown = error instanceof BoatError && error.applied === "unknown";
-      const effect = isUnknown ? "Check the result before you try again." : "Nothing was changed.";
-      if (!(error instanceof Declined))
-        report(`${upperFirst(errorMessage(error))}. ${effect}`, { isError: true });
+      if (!(error instanceof Declined)) report(describeFailure(error), { isError: true, subject });
     }
     setIsBusy(false);
     ownWrites.value += 1;
@@ -177,14 +149,7 @@ export function useAction() {
   return { isBusy, run };
 }
 
-/** Hook for the form that shows `draft`. Returns a function that runs a save as an action. */
-export function useSave(draft: Draft<object>) {
-  const { run } = useAction();
-  useEffect(() => () => draft.closeIfUnedited(), [draft]);
-  return async (write: () => Promise<string | null>): Promise<void> => {
-    if (!draft.isSaving) await run(() => draft.save(write));
-  };
-}
+export const UnsavedMark = () => <span class="unsaved">unsaved</span>;
 
 /** The "Cancel" button of a form. During a save, it is disabled, and a note says why. */
 export function CancelButton(props: {

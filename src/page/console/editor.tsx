@@ -5,7 +5,6 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { formatBytes } from "../../base/byte-size.ts";
 import { bytesEqual } from "../../base/bytes.ts";
-import { BoatError } from "../../library/errors.ts";
 import {
   getOperation,
   type KeyMetadata,
@@ -14,9 +13,10 @@ import {
   storeLimits,
 } from "../../operations/command.ts";
 import { askForConfirmation } from "../components/confirmation.tsx";
-import { type Draft, DraftSlot } from "../drafts.ts";
+import { Name } from "../components/stored-text.tsx";
+import { type Draft, DraftSlot, mayBeApplied } from "../drafts.tsx";
 import { formatNumber, upperFirst } from "../format.ts";
-import { request } from "../model/reader.ts";
+import { type Read, request } from "../model/reader.ts";
 import { partLimits } from "../model/text-parts.ts";
 import {
   type Editable,
@@ -27,8 +27,9 @@ import {
   textOf,
   toEditable,
 } from "../model/value-text.ts";
-import { CancelButton, report, useSave } from "./controls.tsx";
+import { CancelButton } from "./controls.tsx";
 import { chooseExpiry, describeExpiry, hasSameExpiry } from "./key-expiry.tsx";
+import { type LateResult, useSave } from "./saves.tsx";
 import { explainReserved, replaceValue, send } from "./store.ts";
 import { TextField } from "./text-field.tsx";
 import { Difference } from "./value.tsx";
@@ -37,8 +38,8 @@ import { Difference } from "./value.tsx";
 type Edit = Editable & {
   /** The version that the edit started from, or null if the key did not exist. */
   readonly base: StoredValue | null;
-  /** The value of the last save that got no reply. */
-  readonly unconfirmed?: Uint8Array | undefined;
+  /** The last save that got no reply. */
+  readonly unconfirmed?: { readonly name: string; readonly value: Uint8Array } | undefined;
   /** The text in the Name field of a new key, and the folder that the field started with. */
   readonly newName?: { readonly typed: string; readonly folder: string };
 };
@@ -46,7 +47,7 @@ type Edit = Editable & {
 export type KeyDraft = Draft<Edit>;
 
 export const keySlot = (name: string): DraftSlot<Edit> => new DraftSlot("key", name);
-export const newKeySlot = (): DraftSlot<Edit> => new DraftSlot("new key");
+export const newKeySlot = (): DraftSlot<Edit> => new DraftSlot("new-key");
 
 export const editOf = (base: StoredValue | null): Edit => ({
   ...toEditable(base?.value ?? new Uint8Array()),
@@ -87,14 +88,16 @@ function useSettled(draft: Edit): Edit {
   return draft.text.length > partLimits.characters ? settled : draft;
 }
 
-/**
- * Returns the key if it has `value`, and otherwise null. After a lost reply, the browser or the user
- * repeats the save, which then conflicts with its own first attempt.
- */
-async function readIfEqual(name: string, value: Uint8Array): Promise<StoredValue | null> {
-  const reply = await request(send, getOperation(name), "absent");
-  return reply.kind === "found" && bytesEqual(reply.value, value) ? reply : null;
+async function readKey(read: Read, name: string): Promise<StoredValue | null> {
+  const reply = await request(read, getOperation(name), "absent");
+  return reply.kind === "found" ? reply : null;
 }
+
+/** A draft can outlive its store, and another store can have the key at the same revision. */
+const isSameVersion = (a: StoredValue | null, b: StoredValue | null): boolean =>
+  a === null || b === null
+    ? a === b
+    : a.revision === b.revision && a.changedAt === b.changedAt && bytesEqual(a.value, b.value);
 
 const permanent = { lease: noLease } as KeyMetadata;
 
@@ -119,7 +122,7 @@ export function Editor(props: {
   const checkNow = () => (settled === edit ? checked : check(edit, wasJson));
   const { value, syntaxError, isTooLong } = checked;
   const runSave = useSave(draft);
-  const isOutdated = !isSaving && current?.revision !== base?.revision;
+  const isOutdated = !isSaving && !isSameVersion(current, base);
   const refusal = isNew ? explainReserved(name) : null;
   const maySave = ({ value, isTooLong, isChanged }: typeof checked): boolean =>
     value !== null &&
@@ -134,58 +137,64 @@ export function Editor(props: {
     onSaved?.();
     draft.close();
   };
-  const isOwnWrite =
-    isOutdated &&
-    current !== null &&
-    unconfirmed !== undefined &&
-    bytesEqual(current.value, unconfirmed);
-  useEffect(() => {
-    if (!isOwnWrite) return;
-    const revision = formatNumber(current.revision);
-    report(`The save got no reply, but the key has its value at revision ${revision}.`);
-    // The user may have continued typing in the meantime.
-    if (bytesEqual(current.value, checkNow().value ?? new Uint8Array())) finish();
-    else draft.edit({ base: current, unconfirmed: undefined });
-  }, [isOwnWrite]);
+  const isUnconfirmed = (key: StoredValue | null): boolean =>
+    key !== null && unconfirmed?.name === name && bytesEqual(key.value, unconfirmed.value);
   const cancel = (): void => void draft.discard(isNew ? {} : { isChanged: checkNow().isChanged });
+  const write = async (value: Uint8Array, over: StoredValue | null): Promise<string> => {
+    const expiry = await chooseExpiry(name, base ?? permanent, over);
+    const written = await replaceValue(name, value, over, expiry).catch((error: unknown) => {
+      if (mayBeApplied(error)) draft.edit({ unconfirmed: { name, value } });
+      throw error;
+    });
+    if (written !== null) {
+      finish();
+      return `Saved at revision ${formatNumber(written)}.`;
+    }
+    // After a lost reply, the browser or the user repeats the save, which then conflicts with its
+    // own first attempt.
+    const found = await readKey(send, name);
+    const hasWantedExpiry = (key: KeyMetadata): boolean =>
+      expiry === undefined
+        ? hasSameExpiry(key, over ?? permanent)
+        : (key.lease === noLease) === (expiry === null);
+    if (found !== null && bytesEqual(found.value, value) && hasWantedExpiry(found)) {
+      finish();
+      return `The key already has this value, since revision ${formatNumber(found.revision)}.`;
+    }
+    if (found !== null && over === base && isUnconfirmed(found) && hasWantedExpiry(found))
+      return await write(value, found);
+    throw new Error(
+      isNew
+        ? "a key with this name already exists; choose another name, or edit that key"
+        : "it was changed by another client before your save arrived, and its editor still has your text",
+    );
+  };
   const save = async (over: StoredValue | null): Promise<void> => {
     const now = checkNow();
     const { value, syntaxError } = now;
     if (value === null || !maySave(now)) return;
     const question = {
-      title: "Save a value that is not JSON?",
+      title: (
+        <>
+          Save a value that is not JSON in <Name name={name} />?
+        </>
+      ),
       text: `${wasJson ? "The old value was JSON, but the new one is not" : "The value starts like JSON, but is not valid"}: ${syntaxError}.`,
       action: "Save it",
     };
     if (syntaxError !== null && !(await askForConfirmation(question))) return;
-    await runSave(async () => {
-      const expiry = await chooseExpiry(base ?? permanent, over);
-      const written = await replaceValue(name, value, over, expiry).catch((error: unknown) => {
-        if (error instanceof BoatError && error.applied === "unknown")
-          draft.edit({ unconfirmed: value });
-        throw error;
-      });
-      if (written !== null) {
-        finish();
-        return `Saved at revision ${formatNumber(written)}.`;
-      }
-      const hasWantedExpiry = (key: KeyMetadata): boolean =>
-        expiry === undefined
-          ? hasSameExpiry(key, over ?? permanent)
-          : (key.lease === noLease) === (expiry === null);
-      const equal = await readIfEqual(name, value);
-      if (equal !== null && hasWantedExpiry(equal)) {
-        finish();
-        return `The key already has this value, since revision ${formatNumber(equal.revision)}.`;
-      }
-      if (isNew)
-        throw new Error(
-          "a key with this name already exists; choose another name, or edit that key",
-        );
-      // The key was changed concurrently. The next refresh loads the newer version, and the editor
-      // then shows the conflict.
-      return null;
-    });
+    const findResult = async (read: Read): Promise<LateResult | null> => {
+      const found = await readKey(read, name);
+      if (found === null || isSameVersion(found, over) || !bytesEqual(found.value, value))
+        return null;
+      return {
+        text: `the key has its value at revision ${formatNumber(found.revision)}`,
+        // The name of a new key can still change, so its edit never gets a base.
+        onKept: () => isNew || draft.edit({ base: found, unconfirmed: undefined }),
+      };
+    };
+    const subject = { label: "key", name };
+    await runSave({ write: () => write(value, over), findResult, close: finish, subject });
   };
   const onKeyDown = (event: KeyboardEvent): void => {
     const saves = event.key === "Enter" && (event.ctrlKey || event.metaKey);
@@ -209,7 +218,7 @@ export function Editor(props: {
         onKeyDown={onKeyDown}
         onChange={(typed) => draft.edit({ text: typed })}
       />
-      {!isOutdated || isOwnWrite ? null : (
+      {!isOutdated || isUnconfirmed(current) ? null : (
         <div class="notice" data-state="degraded" role="alert">
           <strong>
             {current === null

@@ -27,15 +27,7 @@ import { useLoaded } from "../loading.ts";
 import { remainingMsOf } from "../model/lock-list.ts";
 import { listPage, type Read, readLatestVersion, request } from "../model/reader.ts";
 import { textOf } from "../model/value-text.ts";
-import {
-  Link,
-  Pager,
-  type Paging,
-  ReadingState,
-  report,
-  useAction,
-  useShortcuts,
-} from "./controls.tsx";
+import { Link, Pager, type Paging, ReadingState, useAction, useShortcuts } from "./controls.tsx";
 import { Editor, editOf, type KeyDraft, keySlot } from "./editor.tsx";
 import {
   chooseExpiry,
@@ -44,6 +36,7 @@ import {
   TtlForm,
   ttlSlot,
 } from "./key-expiry.tsx";
+import { report } from "./messages.tsx";
 import { navigate, route, routeTo, routeToKey } from "./route.ts";
 import {
   canWrite,
@@ -357,7 +350,7 @@ function History(props: {
   const shown = hasMore ? items.slice(0, -1) : items;
   const restore = (version: KeyVersion): Promise<void> =>
     run(async () => {
-      const expiry = await chooseExpiry(version, current);
+      const expiry = await chooseExpiry(name, version, current);
       // A write can require that the key is absent, but not that it has stayed absent.
       if (
         current === null &&

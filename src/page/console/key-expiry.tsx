@@ -5,6 +5,7 @@
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { explainDuration, parseDuration } from "../../base/duration.ts";
 import {
+  getOperation,
   type KeyExpiry,
   type KeyMetadata,
   noLease,
@@ -13,16 +14,18 @@ import {
 } from "../../operations/command.ts";
 import { isValidTtl } from "../../operations/validation.ts";
 import { askForConfirmation, askToChoose, type Choice } from "../components/confirmation.tsx";
-import { type Draft, DraftSlot } from "../drafts.ts";
+import { Name } from "../components/stored-text.tsx";
+import { type Draft, DraftSlot } from "../drafts.tsx";
 import { formatDateTime, formatSpan } from "../format.ts";
 import { remainingMsOf } from "../model/lock-list.ts";
-import { request } from "../model/reader.ts";
-import { CancelButton, Declined, useSave } from "./controls.tsx";
+import { type Read, request } from "../model/reader.ts";
+import { CancelButton, Declined } from "./controls.tsx";
+import { type LateResult, useSave } from "./saves.tsx";
 import { canReadAll, concurrentChangeError, replaceValue, send } from "./store.ts";
 
 type TypedTtl = { readonly text: string };
 
-export const ttlSlot = (name: string): DraftSlot<TypedTtl> => new DraftSlot("TTL", name);
+export const ttlSlot = (name: string): DraftSlot<TypedTtl> => new DraftSlot("ttl", name);
 
 /** Explains why `text` is not a valid TTL. */
 function explainTtl(text: string): string {
@@ -48,20 +51,31 @@ export function TtlForm(props: {
   const ttlMs = parseDuration(text) ?? 0;
   const save = async (expiry: KeyExpiry | null): Promise<void> => {
     const question = {
-      title: `Detach the key from lease ${current.lease}?`,
+      title: (
+        <>
+          Detach <Name name={name} /> from lease {current.lease}?
+        </>
+      ),
       text: "A process is renewing that lease. The key will no longer expire when that process stops, and if it belongs to a lock, the holder will lose the lock.",
       action: "Change the expiry",
     };
     const hasOwner = current.lease !== noLease && current.expiresAt === undefined;
     if (hasOwner && !(await askForConfirmation(question))) return;
-    await run(async () => {
+    const write = async (): Promise<string> => {
       if ((await replaceValue(name, current.value, current, expiry)) === null)
         throw concurrentChangeError();
       draft.close();
       return expiry === null
         ? "The key will be kept until it is deleted."
         : `The key expires in ${text.trim()}.`;
-    });
+    };
+    const findResult = async (read: Read): Promise<LateResult | null> => {
+      const found = await request(read, getOperation(name), "absent");
+      if (found.kind !== "found" || hasSameExpiry(found, current)) return null;
+      if ((found.lease === noLease) !== (expiry === null)) return null;
+      return { text: `the key now has ${describeExpiry(found)}` };
+    };
+    await run({ write, findResult });
   };
   const onSubmit = (event: Event): void => {
     event.preventDefault();
@@ -141,6 +155,7 @@ function renewedTtlOf({ expiresAt, changedAt }: KeyMetadata): ExpiryChoice | nul
  * current one. Unless the two are the same, the user decides.
  */
 export async function chooseExpiry(
+  name: string,
   version: KeyMetadata,
   current: KeyMetadata | null,
 ): Promise<KeyExpiry | null | undefined> {
@@ -165,7 +180,14 @@ export async function chooseExpiry(
       : "",
   ];
   const chosen = await askToChoose(
-    { title: "When should the key expire?", text: text.join(" ") },
+    {
+      title: (
+        <>
+          When should <Name name={name} /> expire?
+        </>
+      ),
+      text: text.join(" "),
+    },
     choices,
   );
   if (chosen === null) throw new Declined();

@@ -8,6 +8,7 @@ import { noRevision } from "../../base/ids.ts";
 import { noLease } from "../../operations/command.ts";
 import { intersect, prefixInterval } from "../../operations/rights.ts";
 import { Name, ValuePreview } from "../components/stored-text.tsx";
+import { unsavedNames } from "../drafts.tsx";
 import { formatCount, formatKey, formatNumber, toKey, upperFirst } from "../format.ts";
 import { readUntil, useLoaded } from "../loading.ts";
 import { type FolderPage, parentOf, type Row, readFolder } from "../model/folders.ts";
@@ -20,11 +21,11 @@ import {
 } from "../model/name-search.ts";
 import { countKeys, request } from "../model/reader.ts";
 import { exampleLine } from "../state.ts";
-import { Link, Pager, ReadingState, useShortcuts } from "./controls.tsx";
+import { Link, Pager, ReadingState, UnsavedMark, useShortcuts } from "./controls.tsx";
 import { editOf, newKeySlot } from "./editor.tsx";
 import { KeyDetail, NewKey } from "./key-detail.tsx";
 import { Scope } from "./named-keys-view.tsx";
-import { navigate, type Route, route, routeTo } from "./route.ts";
+import { navigate, type Route, route, routeTo, routeToKey } from "./route.ts";
 import { canRead, canReadAll, canWrite, liveCluster } from "./store.ts";
 
 /** Debounce delay between the last keystroke and the start of a search. */
@@ -67,6 +68,10 @@ export function KeysView() {
     newKeySlot().open({ ...editOf(null), newName: { typed: formatKey(folder), folder } });
     setFormAt(place.name);
   };
+  // A click on the key that was selected before the form does not change `place.name`.
+  const closeFormForKey = ({ target }: MouseEvent): void => {
+    if ((target as Element).closest("a.row:not(.folder)") !== null) setFormAt("");
+  };
   const create = liveCluster().permissions.writes ? openForm : undefined;
   useShortcuts({
     j: () => move(1),
@@ -88,6 +93,7 @@ export function KeysView() {
         aria-label="Folders and keys"
         ref={browser}
         onKeyDown={onKeyDown}
+        onClick={closeFormForKey}
       >
         <header>
           <Path folder={place.folder} />
@@ -311,10 +317,19 @@ function Rows(props: {
 }) {
   const { rows, folder, hasValues = true } = props;
   const place = route.value;
+  const unsaved = unsavedNames("key");
   return (
     <ul>
       {rows.map((row) => {
-        const label = <Name name={row.name.slice(folder.length) || row.name} />;
+        const isUnsaved = unsaved.some((name) =>
+          row.kind === "folder" ? name.startsWith(row.name) : name === row.name,
+        );
+        const label = (
+          <>
+            <Name name={row.name.slice(folder.length) || row.name} />
+            {isUnsaved ? <UnsavedMark /> : null}
+          </>
+        );
         return (
           <li key={row.name}>
             {row.kind === "folder" ? (
@@ -426,6 +441,15 @@ function Shortcuts() {
   return (
     <section class="panel detail placeholder">
       <p>Select a key to see its value and history.</p>
+      {/* A key that does not exist has no row that could show the mark. */}
+      {unsavedNames("key").map((name) => (
+        <p key={name}>
+          <Link to={routeToKey(name)}>
+            <Name name={name} />
+          </Link>{" "}
+          <UnsavedMark />
+        </p>
+      ))}
       <dl class="shortcuts">
         {[...shortcuts, ...(liveCluster().permissions.writes ? writingShortcuts : [])].map(
           ([keys, effect]) => (

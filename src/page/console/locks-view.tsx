@@ -2,9 +2,9 @@
 
 import { useState } from "preact/hooks";
 import { toBinaryString } from "../../base/bytes.ts";
-import type { Revision } from "../../base/ids.ts";
 import { hasCode } from "../../library/errors.ts";
 import {
+  type KeyVersion,
   type LeaseId,
   type ListedLease,
   noLease,
@@ -150,18 +150,29 @@ function Lock(props: {
   const { entries, length, isComplete } = lock;
   const name = lock.name.slice(prefixOfKind(kind.id).length);
   const { isBusy, run } = useAction();
-  const release = async (key: string, revision: Revision): Promise<void> => {
-    const title = (
+  const ownerOf = ({ key, value }: KeyVersion): string =>
+    value?.length ? toBinaryString(value) : key.slice(lock.name.length + 1);
+  const release = async (entry: KeyVersion): Promise<void> => {
+    const owner = <Name name={ownerOf(entry)} />;
+    const title = hasSeveralHolders ? (
       <>
-        Take <Name name={name} /> from its holder?
+        Remove {owner}, with token {entry.revision}, from <Name name={name} />?
+      </>
+    ) : (
+      <>
+        Take <Name name={name} /> from {owner}?
       </>
     );
-    const text =
-      "This deletes the holder's entry, and the next waiter takes over immediately. The holder may keep working until it notices; only its fencing token protects against that.";
+    const effect = hasSeveralHolders
+      ? "This deletes that entry. If it is waiting, it loses its place. If it holds the semaphore,"
+      : "This deletes the holder's entry, and";
+    const text = `${effect} the next waiter takes over immediately. The holder may keep working until it notices; only its fencing token protects against that.`;
     if (await askForConfirmation({ title, text, action: "Release it" }))
       await run(async () => {
-        if (await deleteVersion(key, revision)) return "The holder's entry was deleted.";
-        throw new Error("that holder has released or changed its entry in the meantime");
+        const who = hasSeveralHolders ? "owner" : "holder";
+        if (await deleteVersion(entry.key, entry.revision))
+          return `The ${who}'s entry was deleted.`;
+        throw new Error(`that ${who} has released or changed its entry in the meantime`);
       });
   };
   return (
@@ -170,31 +181,32 @@ function Lock(props: {
         <Name name={name} />
       </h3>
       <ol>
-        {entries.map(({ key, value, revision, lease, remainingMs }, position) => (
-          <li key={key} data-holds={position === 0}>
-            <span>
-              <Link to={routeToKey(key)}>
-                <Name
-                  name={value?.length ? toBinaryString(value) : key.slice(lock.name.length + 1)}
-                />
-              </Link>{" "}
-              {position === 0 && lock.author !== undefined ? (
-                <>
-                  (<Name name={toKey(lock.author)} />){" "}
-                </>
+        {entries.map((entry, position) => {
+          const { key, revision, lease, remainingMs } = entry;
+          return (
+            <li key={key} data-holds={position === 0}>
+              <span>
+                <Link to={routeToKey(key)}>
+                  <Name name={ownerOf(entry)} />
+                </Link>{" "}
+                {position === 0 && lock.author !== undefined ? (
+                  <>
+                    (<Name name={toKey(lock.author)} />){" "}
+                  </>
+                ) : null}
+                {describeEntry(kind, position, revision)}
+              </span>
+              <span class="note">
+                {remainingMs === null ? "no lease" : `lease expires in ${formatSpan(remainingMs)}`}
+              </span>
+              {(position === 0 || hasSeveralHolders) && lease !== noLease && canWrite(key) ? (
+                <button type="button" disabled={isBusy} onClick={() => release(entry)}>
+                  Release
+                </button>
               ) : null}
-              {describeEntry(kind, position, revision)}
-            </span>
-            <span class="note">
-              {remainingMs === null ? "no lease" : `lease expires in ${formatSpan(remainingMs)}`}
-            </span>
-            {(position === 0 || hasSeveralHolders) && lease !== noLease && canWrite(key) ? (
-              <button type="button" disabled={isBusy} onClick={() => release(key, revision)}>
-                Release
-              </button>
-            ) : null}
-          </li>
-        ))}
+            </li>
+          );
+        })}
       </ol>
       {length === entries.length ? null : (
         <p class="note">

@@ -9,7 +9,7 @@ import { parentOf } from "../model/folders.ts";
 
 export const views = ["cluster", "keys", "locks", "operation", "queues"] as const;
 
-const fields = ["folder", "find", "from", "group", "name", "queue", "state"] as const;
+const fields = ["age", "folder", "find", "from", "group", "name", "queue", "state"] as const;
 
 /** A location in the web UI. Each string field defaults to the empty string. */
 export type Route = Readonly<Record<(typeof fields)[number], string>> & {
@@ -23,6 +23,7 @@ export type Route = Readonly<Record<(typeof fields)[number], string>> & {
 
 export const routeTo = (place: Partial<Route>): Route => ({
   view: "cluster",
+  age: "",
   folder: "",
   find: "",
   from: "",
@@ -77,5 +78,6 @@ export function navigate(place: Route, { replaces = false } = {}): void {
 }
 
 export function readAddress(firstView: Route["view"]): void {
-  route.value = (history.state as Route | null) ?? parseRoute(location.hash, firstView);
+  const place = history.state as Partial<Route> | null;
+  route.value = place === null ? parseRoute(location.hash, firstView) : routeTo(place);
 }

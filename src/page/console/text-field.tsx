@@ -24,7 +24,7 @@ export function TextField(props: {
   readonly takesFocus: boolean;
   readonly isReadOnly: boolean;
   readonly onChange: (text: string) => void;
-  readonly onKeyDown: (event: KeyboardEvent) => void;
+  readonly onKeyDown?: (event: KeyboardEvent) => void;
 }) {
   const { label = "Value", text, takesFocus, isReadOnly, onChange, onKeyDown } = props;
   const [place, setPlace] = useState<Place>(() => ({

@@ -42,12 +42,20 @@ export function textPieces(text: string, hasLines = false): readonly Piece[] {
 const utf8 =
   /((?:[^\x80-\xff]|[\xc2-\xdf][\x80-\xbf]|(?:\xe0[\xa0-\xbf]|[\xe1-\xec\xee\xef][\x80-\xbf]|\xed[\x80-\x9f]|(?:\xf0[\x90-\xbf]|[\xf1-\xf3][\x80-\xbf]|\xf4[\x80-\x8f])[\x80-\xbf])[\x80-\xbf]){1,4096})|./gs;
 
-export const keyPieces = (key: string): readonly Piece[] =>
+const bytePieces = (key: string): readonly Piece[] =>
   [...key.matchAll(utf8)].flatMap(([all, valid]) =>
     valid === undefined
       ? { text: `\\x${hexOf(all.charCodeAt(0))}`, isEscape: true }
       : textPieces(formatKey(valid)),
   );
+
+/** Also escapes the spaces at both ends of the key, which would be invisible. */
+export function keyPieces(key: string): readonly Piece[] {
+  const [, before = "", middle = "", after = ""] = /^( *)(.*[^ ])?( *)$/s.exec(key)!;
+  const escaped = (spaces: string): Piece[] =>
+    spaces === "" ? [] : [{ text: "\\x20".repeat(spaces.length), isEscape: true }];
+  return [...escaped(before), ...bytePieces(middle), ...escaped(after)];
+}
 
 /** Returns up to `bytesMax` leading bytes of a key, without splitting a UTF-8 character. */
 export function startOfKey(key: string, bytesMax: number): string {

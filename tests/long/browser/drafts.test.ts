@@ -142,7 +142,7 @@ describe.skipIf(lacksChromium())("the forms of the web UI", () => {
     await boat.put("color", "green", { ttlMs: 600_000 });
     await shows(/The key now has a TTL until .* instead of no expiry/);
     await button(page, "Overwrite that change").click();
-    await shows("When should the key expire?");
+    await shows("When should color expire?");
     await answer("Never expire");
     await page.getByText(/^Saved at revision/).waitFor();
     const saved = (await boat.get("color"))!;

@@ -96,7 +96,7 @@ test.each([
     { kind: "no-leader" },
     [lost, lost, refused],
     "no-leader no-leader 4 timeout",
-    "the nodes that answered do not know of a leader: 2 of 3 nodes answered (1, 2 knows no leader; 3 refused)",
+    "the nodes that answered do not know of a leader: 2 of 3 nodes answered (1, 2 know no leader; 3 refused)",
   ],
   [
     { kind: "no-leader" },

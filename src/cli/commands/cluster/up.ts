@@ -362,7 +362,7 @@ async function startDetached(
       await context.messages.printLine(readFileSync(logPath, "utf8").trimEnd());
       return failureExitCode(supervisor.exitCode);
     }
-    if (outcome === "timed-out") throw noLeaderYetError(supervisor.pid);
+    if ("isTimedOut" in outcome) throw noLeaderYetError(supervisor.pid, outcome.page);
     if ("name" in outcome) {
       supervisor.kill("SIGTERM");
       await supervisor.exited;
@@ -393,18 +393,22 @@ async function createSupervisorLog(plan: ClusterPlan): Promise<string> {
 async function waitUntilReady(
   dataFolder: string,
   child: Bun.Subprocess,
-): Promise<ClusterReady | "timed-out" | "ended"> {
+): Promise<ClusterReady | { readonly isTimedOut: true; readonly page: string | null } | "ended"> {
+  let page: string | null = null;
   const deadline = performance.now() + detachTiming.readyMs;
   while (performance.now() < deadline) {
     if (child.exitCode !== null || child.signalCode !== null) return "ended";
     const supervisor = readClusterFile(dataFolder)?.supervisor ?? null;
     if (supervisor?.pid === child.pid) {
       const state = await callControl(supervisor, { kind: "state" }, detachTiming.responseMs);
-      if (typeof state !== "string" && state.ready !== null) return state.ready;
+      if (typeof state !== "string") {
+        if (state.ready !== null) return state.ready;
+        page = state.page;
+      }
     }
     await Bun.sleep(detachTiming.pollMs);
   }
-  return "timed-out";
+  return { isTimedOut: true, page };
 }
 
 /**
@@ -426,7 +430,7 @@ function nodesFailedError(
   });
 }
 
-function noLeaderYetError(pid: number): OperatorError {
+function noLeaderYetError(pid: number, page: string | null): OperatorError {
   return new OperatorError({
     code: "no-quorum",
     message: "the cluster was started, but has no leader yet",
@@ -434,6 +438,6 @@ function noLeaderYetError(pid: number): OperatorError {
     suggestions: [{ command: "cluster status" }, { command: "cluster down" }],
     exitCode: exitCodes.notApplied,
     applied: "yes",
-    effect: "the nodes are running",
+    effect: `the nodes are running${page === null ? "" : `, and the web UI is at ${page}`}`,
   });
 }

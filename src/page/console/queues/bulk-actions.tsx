@@ -3,7 +3,6 @@
  * Each action asks first, and affects only the jobs that its question covered.
  */
 
-import { useState } from "preact/hooks";
 import { explainDuration, parseDuration } from "../../../base/duration.ts";
 import type { JobState } from "../../../library/queue/queue-admin.ts";
 import {
@@ -13,8 +12,11 @@ import {
 } from "../../../library/queue/queue-admin.ts";
 import { describeConfirmed } from "../../../library/queue/queue-texts.ts";
 import type { Question } from "../../components/confirmation.tsx";
-import { formatCount, upperFirst } from "../../format.ts";
-import { report, requireConfirmation, useAction } from "../controls.tsx";
+import { Name } from "../../components/stored-text.tsx";
+import { formatCount, formatKey, toKey, upperFirst } from "../../format.ts";
+import { requireConfirmation, useAction } from "../controls.tsx";
+import { report } from "../messages.tsx";
+import { navigate, route } from "../route.ts";
 import { adminOf } from "./queue-access.tsx";
 
 export const doneTexts = {
@@ -43,7 +45,7 @@ export function BulkActions(props: {
   readonly group: string | undefined;
 }) {
   const { queue, state, group } = props;
-  const [age, setAge] = useState("");
+  const age = formatKey(route.value.age);
   const { isBusy, run } = useAction();
   const olderThanMs = age.trim() === "" ? undefined : parseDuration(age.trim());
   const perform = (call: BulkCall) =>
@@ -58,7 +60,14 @@ export function BulkActions(props: {
         { call, selector },
         {
           ask: (jobs) =>
-            requireConfirmation({ title: `${upperFirst(call)} ${jobs}?`, ...questions[call] }),
+            requireConfirmation({
+              title: (
+                <>
+                  {upperFirst(call)} {jobs} in queue <Name name={toKey(queue)} />?
+                </>
+              ),
+              ...questions[call],
+            }),
           onProgress: (count) => report(`${formatCount(count, "job")} ${done} so far …`),
         },
       );
@@ -79,7 +88,9 @@ export function BulkActions(props: {
         spellcheck={false}
         aria-invalid={olderThanMs === null}
         value={age}
-        onInput={(event) => setAge(event.currentTarget.value)}
+        onInput={(event) =>
+          navigate({ ...route.value, age: toKey(event.currentTarget.value) }, { replaces: true })
+        }
       />
       {calls.map((call) => (
         <button

@@ -2,15 +2,18 @@
 
 import { parseDuration } from "../../../base/duration.ts";
 import { dataTextOf, inheritedOptions, parseDataText } from "../../../library/queue/job-text.ts";
-import type { JobOptions, StoredJob } from "../../../library/queue/queue-admin.ts";
+import { type JobOptions, QueueAdmin, type StoredJob } from "../../../library/queue/queue-admin.ts";
 import { overlapOfCopy } from "../../../library/queue/queue-texts.ts";
 import { Name } from "../../components/stored-text.tsx";
-import { type Draft, DraftSlot } from "../../drafts.ts";
+import { type Draft, DraftSlot, mayBeApplied } from "../../drafts.tsx";
 import { toKey, upperFirst } from "../../format.ts";
+import type { Read } from "../../model/reader.ts";
 import { indentJson } from "../../model/value-text.ts";
-import { CancelButton, report, useSave } from "../controls.tsx";
+import { CancelButton } from "../controls.tsx";
+import { report } from "../messages.tsx";
+import { type LateResult, useSave } from "../saves.tsx";
 import { TextField } from "../text-field.tsx";
-import { adminOf, explainRejection } from "./queue-access.tsx";
+import { adminOf, explainRejection, readerOf } from "./queue-access.tsx";
 
 /** What the form starts from. `job` and its data, `original`, are read when the form opens. */
 export type Template =
@@ -44,9 +47,13 @@ type TypedJob = {
   readonly text: string;
   /** Only edited fields are read back, because an input drops the line breaks of a name or group. */
   readonly edits: Edits;
+  /** The ID to use if the user enters none. It is the same for each try, so a retry adds no job. */
+  readonly randomId: string;
+  /** The text and edits of the last save that got no reply. */
+  readonly unconfirmed?: string;
 };
 
-export const jobSlot = (queue: string): DraftSlot<TypedJob> => new DraftSlot("job", queue);
+export const jobSlot = (queue: string): DraftSlot<TypedJob> => new DraftSlot("job", toKey(queue));
 
 /** Opens the queue's job form. If it already holds typed text, the user must discard that first. */
 export async function openJobForm(queue: string, template: Template): Promise<void> {
@@ -54,7 +61,7 @@ export async function openJobForm(queue: string, template: Template): Promise<vo
   if (slot.draft?.isSaving) return report("Wait until the open form has been saved.");
   if ((await slot.draft?.discard()) === false) return;
   const text = indentJson(template.kind === "new" ? "{}" : template.original);
-  slot.open({ template, text, edits: {} });
+  slot.open({ template, text, edits: {}, randomId: QueueAdmin.randomId() });
 }
 
 /** Converts the edited fields to options. An empty field selects the option's default. */
@@ -69,12 +76,6 @@ function optionsOf({ delay = "", ...edits }: Edits): JobOptions {
     return [name, Number(text)];
   });
   return { ...Object.fromEntries(options), delayMs };
-}
-
-async function add(queue: string, data: unknown, options: JobOptions): Promise<string> {
-  const job = adminOf(queue).newJob(data, options);
-  if (await job.add()) return `Job ${job.id} was added.`;
-  throw new Error("the queue already has a job with this id");
 }
 
 async function correct(queue: string, job: StoredJob, text: string): Promise<string> {
@@ -93,7 +94,7 @@ export function JobForm(props: {
   readonly onClose: () => void;
 }) {
   const { queue, draft, onClose } = props;
-  const { template, text, edits } = draft.content;
+  const { template, text, edits, randomId, unconfirmed } = draft.content;
   const { isSaving } = draft;
   const source = template.kind === "new" ? null : template;
   const inherited = source === null ? {} : inheritedOptions(source.job.record);
@@ -103,19 +104,40 @@ export function JobForm(props: {
   const cancel = async (): Promise<void> => {
     if (await draft.discard()) onClose();
   };
+  const id = template.kind === "correction" ? template.job.record.id : edits.id || randomId;
+  const readData = (): unknown => parseDataText(text, source?.original);
+  const add = async (): Promise<string> => {
+    const sent = JSON.stringify([text, edits]);
+    const job = adminOf(queue).newJob(readData(), { ...inherited, ...optionsOf(edits), id });
+    const isAdded = await job.add().catch((error: unknown) => {
+      if (mayBeApplied(error)) draft.edit({ unconfirmed: sent });
+      throw error;
+    });
+    if (isAdded) return `Job ${id} was added.`;
+    if (id !== randomId) throw new Error("the queue already has a job with this id");
+    if (sent === unconfirmed) return `Job ${id} had already been added.`;
+    throw new Error(
+      `an earlier save has added job ${id}, without your later changes; to add a second job, enter an id`,
+    );
+  };
+  const write = async (): Promise<string> => {
+    const saved = template.kind === "correction" ? correct(queue, template.job, text) : add();
+    const message = await saved.catch(explainRejection(queue));
+    draft.close();
+    onClose();
+    return message;
+  };
+  const findResult = async (read: Read): Promise<LateResult | null> => {
+    const job = await readerOf(read, queue).job(id);
+    if (job === null) return null;
+    // Only a random ID proves that the job is this form's.
+    if (id !== randomId && JSON.stringify(job.data) !== JSON.stringify(readData())) return null;
+    if (template.kind !== "correction") return { text: `the queue has job ${id}` };
+    return job.state === "failed" ? null : { text: `job ${id} was retried with the new data` };
+  };
   const submit = (event: SubmitEvent): void => {
     event.preventDefault();
-    void run(async () => {
-      const options = { ...inherited, ...optionsOf(edits) };
-      const write =
-        template.kind === "correction"
-          ? correct(queue, template.job, text)
-          : add(queue, parseDataText(text, source?.original), options);
-      const message = await write.catch(explainRejection(queue));
-      draft.close();
-      onClose();
-      return message;
-    });
+    void run({ write, findResult });
   };
   const onKeyDown = (event: KeyboardEvent): void => {
     if (event.key === "Escape") {
@@ -123,10 +145,15 @@ export function JobForm(props: {
       void cancel();
     }
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey))
-      (event.target as HTMLTextAreaElement).form!.requestSubmit();
+      (event.currentTarget as HTMLFormElement).requestSubmit();
   };
   return (
-    <form class="panel job-form" aria-label={titles[template.kind]} onSubmit={submit}>
+    <form
+      class="panel job-form"
+      aria-label={titles[template.kind]}
+      onSubmit={submit}
+      onKeyDown={onKeyDown}
+    >
       <h2>
         {titles[template.kind]}{" "}
         {source === null ? null : <Name name={toKey(source.job.record.id)} />}
@@ -159,7 +186,6 @@ export function JobForm(props: {
         takesFocus
         isReadOnly={isSaving}
         onChange={(typed) => draft.edit({ text: typed })}
-        onKeyDown={onKeyDown}
       />
       <span class="actions">
         <button type="submit" class="primary" disabled={isSaving}>

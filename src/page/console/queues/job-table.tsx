@@ -184,7 +184,7 @@ function useJobActions(queue: string) {
   const { isBusy, run } = useAction();
   const titleOf = (verb: string, id: string) => (
     <>
-      {verb} job <Name name={toKey(id)} />?
+      {verb} job <Name name={toKey(id)} /> in queue <Name name={toKey(queue)} />?
     </>
   );
   const change = (text: string, call: () => Promise<boolean>): Promise<void> =>

@@ -7,10 +7,13 @@ import { blockTexts, describeLimits } from "../../../library/queue/queue-texts.t
 import { storeLimits } from "../../../operations/limits.ts";
 import { groupSizeMax, queueLimitMax } from "../../../operations/queues/queue-limits.ts";
 import { isValidTtl } from "../../../operations/validation.ts";
-import { type Draft, DraftSlot } from "../../drafts.ts";
-import { formatNumber, formatSpan } from "../../format.ts";
+import { Name } from "../../components/stored-text.tsx";
+import { type Draft, DraftSlot } from "../../drafts.tsx";
+import { formatNumber, formatSpan, toKey } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
-import { CancelButton, requireConfirmation, useSave } from "../controls.tsx";
+import type { Read } from "../../model/reader.ts";
+import { CancelButton, requireConfirmation } from "../controls.tsx";
+import { type LateResult, useSave } from "../saves.tsx";
 import { adminOf, canChange, readerOf } from "./queue-access.tsx";
 
 type TypedLimits = {
@@ -27,7 +30,7 @@ export function Limits({
   readonly queue: string;
   readonly summary: ExplainedQueue;
 }) {
-  const slot = new DraftSlot<TypedLimits>("limits", queue);
+  const slot = new DraftSlot<TypedLimits>("limits", toKey(queue));
   const { draft } = slot;
   const { value: space } = useLoaded((read) => readerOf(read, queue).space(), []);
   const reason = summary.cause && blockTexts[summary.cause].reason;
@@ -80,6 +83,9 @@ const differingNames = (a: QueueLimits, b: QueueLimits): (keyof QueueLimits)[] =
     (name) => JSON.stringify(a[name]) !== JSON.stringify(b[name]),
   );
 
+const agreeOn = (names: readonly (keyof QueueLimits)[], a: QueueLimits, b: QueueLimits): boolean =>
+  !differingNames(a, b).some((name) => names.includes(name));
+
 /** Writes only the limits that the user has edited, and asks if one of those has also changed. */
 async function changeLimits(
   queue: string,
@@ -90,11 +96,16 @@ async function changeLimits(
   let seen = shown;
   let hasAsked = false;
   await adminOf(queue).mergeLimits(changes, async (limits) => {
-    if (!differingNames(seen, limits).some((name) => edited.includes(name))) return;
+    // The wanted limits may be in place already, because an earlier save got no reply.
+    if (agreeOn(edited, limits, seen) || agreeOn(edited, limits, wanted)) return;
     if (hasAsked) throw new Error("another client has changed that limit again since the question");
     hasAsked = true;
     await requireConfirmation({
-      title: "Overwrite the other change?",
+      title: (
+        <>
+          Overwrite the other change to queue <Name name={toKey(queue)} />?
+        </>
+      ),
       text: `A limit that you edited was also changed by another client. The limits are now: ${describeLimits({ limits }).join(", ") || "none"}.`,
       action: "Overwrite that change",
     });
@@ -119,7 +130,7 @@ function LimitsForm(props: { readonly queue: string; readonly draft: Draft<Typed
   const save = (event: SubmitEvent): void => {
     event.preventDefault();
     const form = new FormData(event.currentTarget as HTMLFormElement);
-    void run(async () => {
+    const readForm = (): QueueLimits => {
       const given = Object.keys(countLabels).filter((name) => form.get(name) !== "");
       const { jobs, ...limits } = Object.fromEntries(
         given.map((name) => [name, Number(form.get(name))]),
@@ -138,13 +149,23 @@ function LimitsForm(props: { readonly queue: string; readonly draft: Draft<Typed
         throw new Error(
           `“MiB per group” must be above 0 and at most ${formatNumber(groupSizeMax / mib)}; leave it empty for no limit`,
         );
-      const wanted = { ...limits, ...(size === "" ? {} : { bytesPerGroup: bytes }), ...newRate };
+      return { ...limits, ...(size === "" ? {} : { bytesPerGroup: bytes }), ...newRate };
+    };
+    const write = async (): Promise<string> => {
+      const wanted = readForm();
       const isChanged = differingNames(shown, wanted).length > 0;
       if (isChanged) await changeLimits(queue, { shown, wanted });
       draft.close();
       if (!isChanged) return "No limit was changed.";
       return "The limits were saved. An application that calls setLimits can change the limits that it passes.";
-    });
+    };
+    const findResult = async (read: Read): Promise<LateResult | null> => {
+      const wanted = readForm();
+      const stored = await readerOf(read, queue).limits();
+      if (!agreeOn(differingNames(shown, wanted), stored, wanted)) return null;
+      return { text: "the queue has these limits", onKept: () => draft.edit({ shown: wanted }) };
+    };
+    void run({ write, findResult });
   };
   return (
     <form class="limits-form" onSubmit={save}>

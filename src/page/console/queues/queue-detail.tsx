@@ -5,8 +5,9 @@
 
 import { useRef } from "preact/hooks";
 import { formatDuration } from "../../../base/duration.ts";
+import type { ManualRun } from "../../../library/queue/manual-jobs.ts";
 import type { PauseState } from "../../../library/queue/queue-admin.ts";
-import { jobStates, type Schedule } from "../../../library/queue/queue-admin.ts";
+import { jobStates, QueueAdmin, type Schedule } from "../../../library/queue/queue-admin.ts";
 import {
   describeOverlap,
   describePartialRemoval,
@@ -15,6 +16,7 @@ import {
 import { Chart } from "../../components/charts.tsx";
 import { askForConfirmation } from "../../components/confirmation.tsx";
 import { Name, ValuePreview } from "../../components/stored-text.tsx";
+import { mayBeApplied } from "../../drafts.tsx";
 import { formatCount, formatSpan, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
 import { chartedStates } from "../../model/count-history.ts";
@@ -23,11 +25,11 @@ import {
   Link,
   Pager,
   ReadingState,
-  report,
   requireConfirmation,
   useAction,
   usePaging,
 } from "../controls.tsx";
+import { report } from "../messages.tsx";
 import { route, routeTo } from "../route.ts";
 import { Groups } from "./groups.tsx";
 import { JobForm, jobSlot, openJobForm } from "./job-form.tsx";
@@ -195,6 +197,23 @@ const schedulesMax = 10;
 const scheduleChangedError = (): Error =>
   new Error("the schedule has just changed, and the new one is now shown");
 
+/** The ID suffixes of the manual runs that got no reply, by queue and schedule. */
+const unconfirmedRuns = new Map<string, string>();
+
+/** Runs a schedule once. If the last try got no reply, this one uses the same job ID. */
+async function runOnce(queue: string, name: string): Promise<ManualRun> {
+  const key = JSON.stringify([queue, name]);
+  const suffix = unconfirmedRuns.get(key) ?? QueueAdmin.randomId();
+  const outcome = await adminOf(queue)
+    .runSchedule(name, suffix)
+    .catch((error: unknown) => {
+      if (mayBeApplied(error)) unconfirmedRuns.set(key, suffix);
+      throw error;
+    });
+  unconfirmedRuns.delete(key);
+  return outcome;
+}
+
 function Schedules({ queue }: { readonly queue: string }) {
   const [paging, setPaging] = usePaging(queue);
   const loaded = useLoaded(
@@ -204,9 +223,8 @@ function Schedules({ queue }: { readonly queue: string }) {
   const { isBusy, run } = useAction();
   const start = (schedule: Schedule): Promise<void> =>
     run(async () => {
-      const admin = adminOf(queue);
-      if (await admin.isRedefined(schedule)) throw scheduleChangedError();
-      const outcome = await admin.runSchedule(schedule.name).catch(explainRejection(queue));
+      if (await adminOf(queue).isRedefined(schedule)) throw scheduleChangedError();
+      const outcome = await runOnce(queue, schedule.name).catch(explainRejection(queue));
       if (outcome.kind === "added") return `Job ${outcome.id} was added.`;
       if (outcome.kind === "no-schedule") throw new Error("the schedule has been removed");
       throw new Error(`the run was skipped, because ${outcome.reason}`);
@@ -215,7 +233,7 @@ function Schedules({ queue }: { readonly queue: string }) {
     const { name } = schedule;
     const title = (
       <>
-        Remove schedule <Name name={toKey(name)} />?
+        Remove schedule <Name name={toKey(name)} /> from queue <Name name={toKey(queue)} />?
       </>
     );
     const text = "It will add no more jobs until an application calls repeat with this name again.";

@@ -8,6 +8,7 @@ import { jobStates, QueueAdmin, type QueueNames } from "../../../library/queue/q
 import { storeLimits } from "../../../operations/limits.ts";
 import { queuePrefixOf, queuesPrefix } from "../../../operations/queues/names-in-keys.ts";
 import { Name } from "../../components/stored-text.tsx";
+import { unsavedNames } from "../../drafts.tsx";
 import { formatKey, formatNumber, formatSpan, toKey, upperFirst } from "../../format.ts";
 import { useLoaded } from "../../loading.ts";
 import type { CountSample } from "../../model/count-history.ts";
@@ -18,6 +19,7 @@ import {
   Pager,
   type Paging,
   ReadingState,
+  UnsavedMark,
   useShortcuts,
 } from "../controls.tsx";
 import { Scope } from "../named-keys-view.tsx";
@@ -140,7 +142,8 @@ function Row({ queue }: { readonly queue: Queue }) {
         <Link to={place}>
           <Name name={toKey(queue.name)} />
         </Link>{" "}
-        <QueueLabel summary={queue} />
+        <QueueLabel summary={queue} />{" "}
+        {unsavedNames("queue").includes(toKey(queue.name)) ? <UnsavedMark /> : null}
       </th>
       {jobStates.map((state) => (
         <td key={state} data-title={upperFirst(state)}>

@@ -6,6 +6,7 @@ import { type Signal, signal } from "@preact/signals";
 import { assert } from "../base/assert.ts";
 import { BoatError } from "../library/errors.ts";
 import { askForConfirmation } from "./components/confirmation.tsx";
+import { type Subject, SubjectName } from "./components/subject.tsx";
 
 /**
  * - "unedited": the form holds nothing that could be lost.
@@ -14,6 +15,18 @@ import { askForConfirmation } from "./components/confirmation.tsx";
  * - "unconfirmed": like "edited", but a save got no reply, so it may have been applied.
  */
 type DraftState = "unedited" | "edited" | "saving" | "unconfirmed";
+
+const forms = {
+  key: { label: "key", owner: "key" },
+  ttl: { label: "the TTL of key", owner: "key" },
+  job: { label: "the job for queue", owner: "queue" },
+  limits: { label: "the limits of queue", owner: "queue" },
+  "new-key": { label: "the new key", owner: null },
+  put: { label: "the “Put” form", owner: null },
+} as const;
+
+type Form = keyof typeof forms;
+type Place = { readonly user: string; readonly form: Form; readonly name: string };
 
 const drafts = signal<ReadonlyMap<string, Draft<object>>>(new Map());
 let user = "";
@@ -30,12 +43,31 @@ export function discardAllDrafts(): void {
 export const hasUnsavedDrafts = (): boolean =>
   [...drafts.value.values()].some((draft) => draft.state !== "unedited");
 
+/** Returns the signed-in user's drafts that hold unsaved text. */
+export const ownUnsavedDrafts = (): Draft<object>[] =>
+  [...drafts.value.values()].filter((draft) => draft.isOwn && draft.state !== "unedited");
+
+/** Returns the names of the keys or queues for which the user has unsaved text. */
+export const unsavedNames = (owner: "key" | "queue"): string[] => [
+  ...new Set(
+    ownUnsavedDrafts()
+      .filter(({ form }) => forms[form].owner === owner)
+      .map(({ subject }) => subject.name),
+  ),
+];
+
+export const mayBeApplied = (error: unknown): boolean =>
+  error instanceof BoatError && error.applied === "unknown";
+
 /** The place of one form's draft. The form is open while the slot has a draft. */
 export class DraftSlot<Content extends object> {
+  readonly #place: Place;
   readonly #id: string;
 
-  constructor(form: string, subject = "") {
-    this.#id = JSON.stringify([user, form, subject]);
+  /** `name` is that of the form's key or queue, as a binary string. */
+  constructor(form: Form, name = "") {
+    this.#place = { user, form, name };
+    this.#id = JSON.stringify(this.#place);
   }
 
   get draft(): Draft<Content> | undefined {
@@ -44,7 +76,7 @@ export class DraftSlot<Content extends object> {
 
   /** Returns the slot's draft. If the slot is empty, it gets a draft with `content`. */
   open(content: Content): Draft<Content> {
-    const draft = this.draft ?? new Draft(this.#id, content);
+    const draft = this.draft ?? new Draft(this.#place, content);
     drafts.value = new Map(drafts.value).set(this.#id, draft);
     return draft;
   }
@@ -55,13 +87,22 @@ let draftCount = 0;
 export class Draft<Content extends object> {
   /** Distinguishes this draft from earlier drafts in the same slot. */
   readonly serial = draftCount++;
-  readonly #id: string;
+  readonly form: Form;
+  readonly subject: Subject;
+  readonly #user: string;
   readonly #content: Signal<Content>;
   readonly #state = signal<DraftState>("unedited");
 
-  constructor(id: string, content: Content) {
-    this.#id = id;
+  constructor(place: Place, content: Content) {
+    this.form = place.form;
+    this.subject = { label: forms[place.form].label, name: place.name };
+    this.#user = place.user;
     this.#content = signal(content);
+  }
+
+  /** Whether the draft belongs to the user who is signed in. */
+  get isOwn(): boolean {
+    return this.#user === user;
   }
 
   get content(): Content {
@@ -89,11 +130,16 @@ export class Draft<Content extends object> {
     try {
       return await write();
     } catch (error) {
-      if (error instanceof BoatError && error.applied === "unknown") next = "unconfirmed";
+      if (mayBeApplied(error)) next = "unconfirmed";
       throw error;
     } finally {
       this.#state.value = next;
     }
+  }
+
+  /** Records that a save without a reply has turned out to be applied. */
+  confirm(): void {
+    if (this.state === "unconfirmed") this.#state.value = "edited";
   }
 
   /** Records that the content has been written, for a form that stays open afterward. */
@@ -106,9 +152,13 @@ export class Draft<Content extends object> {
     if (this.isSaving) return false;
     const isUnconfirmed = this.state === "unconfirmed";
     const question = {
-      title: "Discard your changes?",
+      title: (
+        <>
+          Discard your changes to <SubjectName subject={this.subject} />?
+        </>
+      ),
       text: isUnconfirmed
-        ? "A save got no reply, so it may have been applied. Discarding does not undo it."
+        ? "A save got no reply, so it may have been applied, or may still be. Discarding does not undo it."
         : "They have not been saved.",
       action: "Discard",
     };
@@ -118,7 +168,7 @@ export class Draft<Content extends object> {
   }
 
   close(): void {
-    const others = [...drafts.value].filter(([id, draft]) => id !== this.#id || draft !== this);
+    const others = [...drafts.value].filter(([, draft]) => draft !== this);
     drafts.value = new Map(others);
   }
 
