@@ -300,7 +300,7 @@ class CoveredJobs {
     for await (const page of this.#queuedPages(false))
       if (page.length > 0) yield await this.#cancelQueued(page);
     for (let attempt = 0; attempt < runningAttemptsMax && this.#runs.size > 0; attempt++)
-      yield await this.#cancelRunning();
+      yield* this.#cancelRunning();
   }
 
   #cancelQueued(entries: readonly Entry[]): Promise<number> {
@@ -316,26 +316,28 @@ class CoveredJobs {
   }
 
   /** Cancels the covered runs, and keeps only those in `#runs` that may have been renewed. */
-  async #cancelRunning(): Promise<number> {
+  async *#cancelRunning(): AsyncGenerator<number, undefined> {
     const keys = this.#keys;
     const runs = new Set(this.#runs);
     this.#runs.clear();
-    let cancelled = 0;
     // Each job needs its own commit, because its `signal` names the job that a worker must abort.
-    for await (const page of this.#root.pages({ prefix: keys.anyRunning }, { live: true }))
-      await Promise.all(
-        page.map(async (entry) => {
-          const run = runOfKey(keys, entry.key);
-          if (!runs.has(run)) return;
-          const { succeeded } = await this.#root.txn({
-            if: [{ key: entry.key, exists: true }],
-            do: this.#cancelSteps(entry, { isRunning: true }),
-          });
-          if (succeeded) cancelled += 1;
-          else this.#runs.add(run);
-        }),
-      );
-    return cancelled;
+    for await (const page of this.#root.pages({ prefix: keys.anyRunning }, { live: true })) {
+      let cancelled = 0;
+      const commits = page.map(async (entry) => {
+        const run = runOfKey(keys, entry.key);
+        if (!runs.has(run)) return;
+        const { succeeded } = await this.#root.txn({
+          if: [{ key: entry.key, exists: true }],
+          do: this.#cancelSteps(entry, { isRunning: true }),
+        });
+        if (succeeded) cancelled += 1;
+        else this.#runs.add(run);
+      });
+      // If one commit fails, the error must still count the others.
+      await Promise.allSettled(commits);
+      yield cancelled;
+      await Promise.all(commits);
+    }
   }
 
   #cancelSteps(entry: Entry, { isRunning }: { readonly isRunning: boolean }): AnyTxnStep[] {

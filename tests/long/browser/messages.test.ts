@@ -94,7 +94,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     ["Retry all", "Retry the jobs", "failed"],
   ])("“%s” says what it has changed, wherever it is cut off", async (opener, action, state) => {
     await open(`${queue}&state=${state}`);
-    let allowed = 0;
+    let allowed = Infinity;
     let isCut = false;
     await page.route(writes, (route) => {
       isCut ||= allowed-- <= 0;
@@ -111,8 +111,9 @@ describe.skipIf(lacksChromium())("the web UI", () => {
       if (worker) await eventually("both", async () => (await mail().counts()).running > 1 || null);
       const counts = async () => [await mail().counts(), (await mail().schedules()).length];
       const before = await counts();
-      [allowed, isCut] = [cutAfter, false];
       await button(page, opener).click();
+      await dialog().waitFor();
+      [allowed, isCut] = [cutAfter, false];
       await answer(action);
       const text = await message(
         /No leader|jobs? (cancelled|discarded|returned to the queue)\.|^Removed/,
@@ -123,6 +124,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
       await mail().cancel({ all: true });
       await worker?.stop();
       if (!isCut) break;
+      [allowed, isCut] = [Infinity, false];
       await button(page, "Close").click();
     }
     const others = browser.problems.splice(0).filter((problem) => !problem.includes("503"));
