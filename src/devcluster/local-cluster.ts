@@ -185,10 +185,13 @@ export class LocalCluster {
     return this.#supervisor.partition;
   }
 
-  async start(): Promise<void> {
+  async start(onDeleted?: () => void): Promise<void> {
     const { plan, claim } = this.#options;
     for (const { id, address } of plan.file.nodes) await assertPortFree(plan, id, address);
-    if (plan.isFresh) claim.removeDataFiles();
+    if (plan.isFresh) {
+      claim.removeDataFiles();
+      onDeleted?.();
+    }
     claim.beginSupervising();
     this.#control = serveControl(this.#token, (request) => this.execute(request));
     this.#phase = "running";

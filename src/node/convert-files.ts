@@ -48,10 +48,10 @@ export async function convertNodeFiles(
 export async function convertClusterFiles(
   folder: string,
   { members, report }: { readonly members: readonly NodeId[]; readonly report: Report },
-): Promise<void> {
-  if (!needsConversion(folder, members)) return;
+): Promise<ConversionResult | null> {
+  if (!needsConversion(folder, members)) return null;
   const nodes = findNodes(folder, (disk) => nodesInFolder(disk.list()));
-  await convertLocked(folder, { nodes, scope: "folder", report });
+  return await convertLocked(folder, { nodes, scope: "folder", report });
 }
 
 /**

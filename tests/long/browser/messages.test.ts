@@ -120,7 +120,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
       );
       const isChanged = !Bun.deepEquals(before, await counts());
       expect([text, text.includes("Nothing was changed")]).toEqual([text, !isChanged]);
-      if (isCut && isChanged) expect(text).toMatch(/stopped partway: at least 1 (schedule|job)/);
+      if (isCut && isChanged) expect(text).toMatch(/stopped partway: at least [1-9]/);
       await mail().cancel({ all: true });
       await worker?.stop();
       if (!isCut) break;

@@ -5,6 +5,7 @@
 import { afterEach, expect, test } from "bun:test";
 import { cpSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
+import { OperatorError } from "../../../src/base/error.ts";
 import * as targets from "../../../src/cli/args/target.ts";
 import { Client, machineOf } from "../../../src/connection/client.ts";
 import { Connection } from "../../../src/connection/connection.ts";
@@ -15,6 +16,7 @@ import { FileDisk, folderError } from "../../../src/platform/disk.ts";
 import { createSecret, readPeerSecrets, writeSecrets } from "../../../src/platform/secret-file.ts";
 import { formatKeyId, keysOf } from "../../../src/protocol/encryption.ts";
 import { DiskError } from "../../../src/storage/disk.ts";
+import { freePorts } from "../../support/harness/ports.ts";
 import { fixturesFolder } from "../../support/harness/released-data.ts";
 import { restoreStubs, stub } from "../../support/harness/stubs.ts";
 import { simulatedEtcd } from "../gateway/simulated-etcd.ts";
@@ -186,4 +188,29 @@ test("cluster backup [slow]", async () => {
     return { exit, stderr, hasChanged: contentsOf(folder) !== "" };
   });
   expect(messages).toContain("the changes so far to the files in");
+});
+
+test.each([
+  [[], "the journals were converted"],
+  [["--fresh"], "the earlier data was deleted"],
+])("cluster up %j fails after it has changed the folder [slow]", async (flags, effect) => {
+  using folder = new Folder();
+  cpSync(join(fixturesFolder, "format-1-log"), folder.path, {
+    recursive: true,
+    filter: (path) => !path.includes(".home-"),
+  });
+  stub(control, "serveControl", () => {
+    throw new OperatorError({
+      code: "port-in-use",
+      message: "no port",
+      reason: "none is free",
+      suggestions: [],
+      exitCode: 1,
+    });
+  });
+  const port = ["--base-port", `${await freePorts()}`, "--http", "off"];
+  await run(["up", "--data", folder.path, ...port, "--accept-copied-data"]);
+  const { stderr } = await run(["up", "--data", folder.path, ...port, ...flags]);
+  expect(stderr).toContain("no port");
+  expect(stderr).toContain(effect);
 });

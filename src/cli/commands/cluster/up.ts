@@ -58,6 +58,7 @@ import {
   flagNames,
 } from "../../command.ts";
 import { type SignalName, Signals, signalExitCode } from "../../signals.ts";
+import { CommandChanges, withChanges } from "../client/command-changes.ts";
 import { acceptCopiedFiles, acceptCopyFlag, parseTuning, tuningArgs } from "../node.ts";
 import { Dashboard } from "./dashboard.ts";
 import { createEventPrinter, type EventView, eventResult } from "./events.ts";
@@ -133,22 +134,28 @@ export const upCommand = command({
         nodes: plan.file.nodes.map(({ id }) => id),
       });
     }
+    const changes = new CommandChanges();
     if (!plan.isFresh) {
       const members = plan.file.nodes.map(({ id }) => id);
       // Each node checks this too, but its advice would be in its log, and only for itself.
       checkLogNotLost(plan.dataFolder, members);
       // Data in an old format is converted before the supervisor moves to the background. This way
       // the user sees the progress, and the conversion does not count against the startup timeout.
-      await convertClusterFiles(plan.dataFolder, {
+      const conversion = await convertClusterFiles(plan.dataFolder, {
         members,
         report: (text) => void context.messages.printLine(text),
       });
+      if (conversion !== null) changes.recordStep("the journals were converted");
     }
-    if (args.detach !== true) return claimAndSupervise(context, plan, args);
+    if (args.detach !== true)
+      return withChanges(
+        () => claimAndSupervise(context, { firstPlan: plan, changes }, args),
+        changes,
+      );
     const flags = new Map(context.line.flags);
     flags.delete("detach");
     const argv = ["cluster", "up", ...formatArgv(flags, context.line.positionals)];
-    return startDetached(context, plan, argv);
+    return withChanges(() => startDetached(context, plan, argv), changes);
   },
 });
 
@@ -234,18 +241,22 @@ function claimFor({ dataFolder, isFresh, file }: ClusterPlan): Promise<FolderCla
  */
 async function claimAndSupervise(
   context: CommandContext,
-  firstPlan: ClusterPlan,
+  { firstPlan, changes }: { readonly firstPlan: ClusterPlan; readonly changes: CommandChanges },
   args: UpFlags,
 ): Promise<CommandExit> {
   using claim = await claimFor(firstPlan);
   const plan = planCluster(parseUpFlags(args));
   if (plan.file.secretFile === null) ensureSecretFile(secretPath(claim.folder));
-  return await supervise(context, { plan, claim }, args);
+  return await supervise(context, { plan, claim, changes }, args);
 }
 
 async function supervise(
   context: CommandContext,
-  { plan, claim }: { readonly plan: ClusterPlan; readonly claim: FolderClaim },
+  {
+    plan,
+    claim,
+    changes,
+  }: { readonly plan: ClusterPlan; readonly claim: FolderClaim; readonly changes: CommandChanges },
   args: UpFlags,
 ): Promise<CommandExit> {
   const etcd = etcdConfig(args);
@@ -273,7 +284,7 @@ async function supervise(
     ? new Dashboard({ output, cluster, signals, dataFolder: plan.dataFolder })
     : createEventPrinter(output);
   try {
-    await cluster.start();
+    await cluster.start(() => changes.recordStep("the earlier data was deleted"));
     const reason = await Promise.race([signals.next(), cluster.stopRequested, view.closed]);
     // Without their folder, the nodes are killed. A graceful shutdown could write to the path.
     if (reason instanceof OperatorError && cluster.isFolderLost) throw reason;
