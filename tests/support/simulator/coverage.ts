@@ -69,6 +69,8 @@ export const coverageCounters = {
   blocked: "datagrams blocked by a partition",
   "queue-overflows": "datagrams dropped at the full queue of a link",
   "above-mtu": "datagrams dropped because the path does not carry their size",
+  "segmented-sends": "buffers of several datagrams sent with one call",
+  "segmented-sends-lost": "segmented sends lost on a path that carries single datagrams",
   streamed: "messages sent through a stream",
   "streamed-large": "messages larger than a datagram sent through a stream",
   "dropped-stream-failed": "channels closed because their stream was silent",

@@ -246,6 +246,8 @@ export function drawPlan(seed: number, options: PlanOptions = {}) {
     bottleneck: without.has("overflow")
       ? null
       : drawBottleneck(seededRandom(seed + 2 ** 43), datagramBytesMax),
+    /** The longest segmented send that the network carries, or null if the sockets have no offload. */
+    segmentsMax: pick(seededRandom(seed + 2 ** 50), [0, 0, 1, 3, Number.POSITIVE_INFINITY]) || null,
     /** Whether idle servers wake up less often, as real nodes do. */
     idles: seededRandom(seed + 2 ** 26).below(2) === 0,
     checksCatchUp: true,

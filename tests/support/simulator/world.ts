@@ -106,6 +106,7 @@ export class World<Model extends MachineModel = MachineModel> {
     );
     this.cluster.network.deliveryModel = this.delivery;
     this.cluster.network.reportsClosedPorts = plan.reportsClosedPorts;
+    this.cluster.network.segmentsMax = plan.segmentsMax;
     this.model = createModel(this.coverage);
     this.safety = new SafetyChecker(this);
     this.messages = new MessageChecker(plan.datagramBytesMax, this.safety, this.coverage);
