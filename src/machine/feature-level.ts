@@ -27,6 +27,9 @@ export const timeLevel: FeatureLevel = featureLevel(3);
  */
 export const momentsLevel: FeatureLevel = featureLevel(4);
 
+/** From this level on, correcting a slow clock never counts as elapsed time, however small the step. */
+export const smallCorrectionsLevel: FeatureLevel = featureLevel(12);
+
 /** The first level at which a store records how it began, and where its members have run. */
 export const lineageLevel: FeatureLevel = featureLevel(7);
 

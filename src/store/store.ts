@@ -316,7 +316,7 @@ function runCommand(
 
 function applyTime(store: Store, command: TimeCommand): void {
   const before = store.clock;
-  store.clock = setClock(before, store.time, command);
+  store.clock = setClock(before, store.time, command, store.level);
   if (!before.isSet) return convertLeases(store, store.clock);
   const shiftMs = shiftBetween(before, store.clock);
   if (shiftMs === 0 || store.level < momentsLevel) return;

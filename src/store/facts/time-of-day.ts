@@ -50,8 +50,9 @@ export function timeOfDayFact(
   function nextCommand(heard: Heard<ClockMessage>, now: Millis): Uint8Array | null {
     const { own } = poll;
     const leadership = host.leadership();
-    const clock = host.machine()?.store.clock;
-    if (leadership === null || clock === undefined || own?.term !== leadership.term) return null;
+    const store = host.machine()?.store;
+    if (leadership === null || store === undefined || own?.term !== leadership.term) return null;
+    const { clock, level } = store;
     const range = poll.conclude(heard, now);
     if (range === null) return null;
     const { term, clusterTime } = leadership;
@@ -74,7 +75,7 @@ export function timeOfDayFact(
     logged = { term, unixOffset: unixMs - now, clusterOffset: clusterTime - now, doubtMs };
     const command = { kind: "time", unixMs: Math.max(0, Math.floor(unixMs)), doubtMs } as const;
     const stepMs = Math.round(unixMs - current);
-    const undoneMs = clock.setBackMs - setClock(clock, clusterTime, command).setBackMs;
+    const undoneMs = clock.setBackMs - setClock(clock, clusterTime, command, level).setBackMs;
     const isCorrection = undoneMs > clockLimits.skewMsMax;
     // At the start of a term, the store's time normally moves forward to make up for the period
     // without a leader. Such a step is reported as a clock jump only if it undoes an earlier

@@ -25,6 +25,7 @@
  *   they disagreed.
  */
 import type { Millis } from "../../base/ids.ts";
+import { type FeatureLevel, smallCorrectionsLevel } from "../../machine/feature-level.ts";
 import { realTimeMin, type TimeCommand } from "../../operations/clock-operations.ts";
 
 export type StoreClock = {
@@ -102,13 +103,17 @@ export function setClock(
   clock: StoreClock,
   clusterTime: Millis,
   { unixMs, doubtMs }: TimeCommand,
+  level: FeatureLevel,
 ): StoreClock {
   const unixOffset = unixMs - clusterTime;
   const stepMs = unixOffset - clock.unixOffset;
   const isDoubtUsed = clock.isDoubtUsed && doubtMs > 0;
   const next = { ...clock, isSet: true, unixOffset, doubtMs, isDoubtUsed };
   if (stepMs < 0) return { ...next, setBackMs: clock.setBackMs - stepMs };
-  const resolvedMs = clock.isDoubtUsed ? correctionIn(stepMs, clock.doubtMs) : 0;
+  const caughtUpMs = level < smallCorrectionsLevel ? 0 : catchUpIn(stepMs, clock.doubtMs - doubtMs);
+  const resolvedMs = clock.isDoubtUsed
+    ? Math.max(correctionIn(stepMs, clock.doubtMs), caughtUpMs)
+    : 0;
   const undoneMs = correctionIn(stepMs - resolvedMs, clock.setBackMs);
   const realOffset = clock.realOffset + stepMs - resolvedMs - undoneMs;
   return { ...next, realOffset, setBackMs: clock.setBackMs - undoneMs };
@@ -128,6 +133,14 @@ export const shiftBetween = (before: StoreClock, after: StoreClock): number =>
  */
 const correctionIn = (stepMs: number, errorMs: number): number =>
   2 * stepMs >= errorMs ? Math.min(stepMs, errorMs) : 0;
+
+/**
+ * Returns how much of a forward jump can be the slower clock catching up with the faster one, which
+ * has narrowed the uncertainty by `narrowedMs`. If that exceeds the jump, the faster clock was set
+ * back, so the slower one was right.
+ */
+const catchUpIn = (stepMs: number, narrowedMs: number): number =>
+  narrowedMs > 0 && narrowedMs <= stepMs ? narrowedMs : 0;
 
 /**
  * Sets `isDoubtUsed` if the wall-clock time is currently uncertain (`doubtMs` is nonzero). Called

@@ -21,7 +21,8 @@ export class StoreWorld extends World<StoreChecker> {
     const model = this.model.reference;
     this.storeModel = model;
     const realTime = new RealTimeChecker(this);
-    this.model.onCommand = (entry, command) => realTime.onCommitted(entry, command);
+    this.model.onCommand = (entry, command) =>
+      realTime.onCommitted(entry, command, this.model.level);
     this.oracle = new Oracle({
       safety,
       model,

@@ -45,15 +45,33 @@ test.each([
     [[0, 1000], "use", [5, 1000]],
     5,
   ],
+  ["a slow clock that catches up a little adds no time", [[0, 10], "use", [1, 9]], 0],
+  ["only the downtime counts if a slow clock catches up during it", [[0, 10], "use", [3, 9]], 2],
+  ["downtime counts if a fast clock is set back during it", [[0, 1000], "use", [5]], 5],
+  ["downtime counts if the uncertainty grows during it", [[0, 10], "use", [3, 11]], 3],
   ["the uncertainty ends when the clocks agree", [[0, 5], "use", [0], "use", [5]], 5],
 ] as const)("real time after a change of the wall clock: %s", (_, steps, hours) => {
-  let clock = setClock(unsetClock, 0, time(start));
+  let clock = setClock(unsetClock, 0, time(start), 12);
   for (const step of steps)
     clock =
       step === "use"
         ? useClock(clock)
-        : setClock(clock, 0, time(start + step[0] * hourMs, (step[1] ?? 0) * hourMs));
+        : setClock(clock, 0, time(start + step[0] * hourMs, (step[1] ?? 0) * hourMs), 12);
   expect(realTime(clock, 0)).toBe(start + hours * hourMs);
+});
+
+test.each([
+  [11, 3],
+  [12, 2],
+])("at level %d, a store counts %d hours for downtime with a small correction", (level, hours) => {
+  const one = new SessionStore();
+  one.store.level = level;
+  one.apply(time(start, 10 * hourMs));
+  one.store.clock = useClock(one.store.clock);
+  const before = realTime(one.store.clock, one.store.time);
+  one.apply(time(start + 3 * hourMs, 9 * hourMs));
+  const elapsedMs = realTime(one.store.clock, one.store.time) - before;
+  expect(Math.round(elapsedMs / hourMs)).toBe(hours);
 });
 
 test("a client cannot set the time", () => {
@@ -76,7 +94,7 @@ test("a snapshot preserves the clock and each revision's timestamp", () => {
 
 test("the table of revision timestamps stays bounded, with recent times exact and older times rounded down", () => {
   const store = {
-    ...{ time: 0, clock: setClock(unsetClock, 0, time(start)) },
+    ...{ time: 0, clock: setClock(unsetClock, 0, time(start), 12) },
     ...{ keys: { revision: 0 }, revisionTimes: createRevisionTimes() },
   };
   const [count, stepMs] = [100_000, 701];

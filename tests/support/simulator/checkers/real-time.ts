@@ -7,6 +7,7 @@
  * expires much too late.
  */
 import { indexBefore, millis } from "../../../../src/base/ids.ts";
+import { smallCorrectionsLevel } from "../../../../src/machine/feature-level.ts";
 import type { StoreCommand } from "../../../../src/operations/command.ts";
 import { isPlainPut } from "../../../../src/operations/plain-put.ts";
 import type { Entry } from "../../../../src/raft/types.ts";
@@ -85,11 +86,14 @@ export class RealTimeChecker {
     }
   }
 
-  onCommitted({ term, index, time }: Entry, command: StoreCommand): void {
+  onCommitted({ term, index, time }: Entry, command: StoreCommand, level: number): void {
     const { plan, now, cluster, coverage } = this.#world;
     const isRequest = command.kind === "request" && !isPlainPut(command);
     if (command.kind === "time") {
-      this.#clock = setClock(this.#clock, millis(time), command);
+      const fixed = setClock(this.#clock, millis(time), command, smallCorrectionsLevel);
+      this.#clock = setClock(this.#clock, millis(time), command, level);
+      // The rules of the earlier levels are frozen, and count a small correction as elapsed time.
+      this.#errors.min += this.#clock.realOffset - fixed.realOffset;
       this.#doubtMs += command.doubtMs;
       coverage.add(command.doubtMs > 0 ? "times-in-doubt" : "times-stamped");
     } else if (isRequest) this.#clock = useClock(this.#clock);

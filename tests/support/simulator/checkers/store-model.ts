@@ -706,7 +706,7 @@ export class StoreModel {
     if (command.kind === "client-urls") return { kind: "done" };
     if (command.kind === "time") {
       const before = this.leases.clockAt(at.index);
-      this.leases.setClock(at.index, setClock(before, at.time, command));
+      this.leases.setClock(at.index, setClock(before, at.time, command, this.level));
       if (this.level >= 4) this.leases.shiftFixedDeadlines(at.index, before);
       for (const id of before.isSet ? [] : this.leases.openIds)
         if (!this.#keysOfLease(id, at.index).some(isLockEntry)) this.leases.convert(id, at.index);
