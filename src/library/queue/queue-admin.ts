@@ -70,6 +70,7 @@ export {
   selectableStates,
 } from "./job-selector.ts";
 export { type JobState, jobStates } from "./job-types.ts";
+export type { ManualRun } from "./manual-jobs.ts";
 export type { QueueSummary } from "./queue-summary.ts";
 export { noSuspects } from "./suspects.ts";
 export type {

@@ -329,7 +329,10 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     const worker = await mail().work(({ id }) => void runs.push(id));
     await open(queue);
     await (await withoutReply(() => button(page, "Run once now").click()))();
-    await eventually("the run", async () => (await mail().counts()).completed || null);
+    await eventually(
+      "the run",
+      async () => (await mail().get(runs[0] ?? "none"))?.state === "completed" || null,
+    );
     await button(page, "Run once now").click();
     await message(`Job ${runs[0]} was added.`);
     await worker.stop();

@@ -5,8 +5,7 @@
 
 import { useRef } from "preact/hooks";
 import { formatDuration } from "../../../base/duration.ts";
-import type { ManualRun } from "../../../library/queue/manual-jobs.ts";
-import type { PauseState } from "../../../library/queue/queue-admin.ts";
+import type { ManualRun, PauseState } from "../../../library/queue/queue-admin.ts";
 import { jobStates, QueueAdmin, type Schedule } from "../../../library/queue/queue-admin.ts";
 import {
   describeOverlap,
