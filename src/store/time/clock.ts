@@ -25,7 +25,7 @@
  *   they disagreed.
  */
 import type { Millis } from "../../base/ids.ts";
-import { type FeatureLevel, smallCorrectionsLevel } from "../../machine/feature-level.ts";
+import { smallCorrectionsLevel } from "../../machine/feature-level.ts";
 import { realTimeMin, type TimeCommand } from "../../operations/clock-operations.ts";
 
 export type StoreClock = {
@@ -103,7 +103,7 @@ export function setClock(
   clock: StoreClock,
   clusterTime: Millis,
   { unixMs, doubtMs }: TimeCommand,
-  level: FeatureLevel,
+  level: number,
 ): StoreClock {
   const unixOffset = unixMs - clusterTime;
   const stepMs = unixOffset - clock.unixOffset;

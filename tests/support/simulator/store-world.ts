@@ -22,7 +22,7 @@ export class StoreWorld extends World<StoreChecker> {
     this.storeModel = model;
     const realTime = new RealTimeChecker(this);
     this.model.onCommand = (entry, command) =>
-      realTime.onCommitted(entry, command, this.model.level);
+      realTime.onCommitted(entry, command, this.model.reference.level);
     this.oracle = new Oracle({
       safety,
       model,
