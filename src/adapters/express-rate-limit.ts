@@ -6,10 +6,14 @@ import type { Boat } from "../library/boat.ts";
 import { BoatError } from "../library/errors.ts";
 import { type ForwardedErrorCode, warn } from "../library/warnings.ts";
 import { type Count, Counters } from "./counters.ts";
-import { checkRedisOptions, type Refusals } from "./options.ts";
+import { checkAdapterOptions, type OptionRules } from "./options.ts";
 
-const refusals: Refusals = {
-  resetExpiryOnChange: { advice: "remove it, because windows are fixed", unless: [false] },
+const rules: OptionRules = {
+  honored: ["prefix"],
+  expiryAdvice: "pass `windowMs` to `rateLimit`",
+  refusals: {
+    resetExpiryOnChange: { advice: "remove it, because windows are fixed", unless: [false] },
+  },
 };
 
 /** Options for `RateLimitStore` and `BoatThrottlerStorage`. */
@@ -37,7 +41,7 @@ export class RateLimitStore {
 
   /** Creates a store that uses a client from `connect` or `open`. */
   constructor(boat: Boat, options: LimiterStoreOptions = {}) {
-    checkRedisOptions("RateLimitStore", options, refusals);
+    checkAdapterOptions("RateLimitStore", options, rules);
     const { prefix: given = "rl:", timeoutMs } = options;
     // Otherwise, client 21 of `api` would share the counter of client 1 of `api2`.
     const prefix = typeof given === "string" && isWidePrefix(given) ? `${given}:` : given;

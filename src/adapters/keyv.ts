@@ -7,7 +7,6 @@
  * the keys, so existing values would be lost, and two Keyv instances that share a store would
  * overwrite each other's values.
  */
-import { checkWidePrefix } from "../internal.ts";
 import type { Boat } from "../library/boat.ts";
 import { BoatError } from "../library/errors.ts";
 import type { KeyCalls } from "../library/key-calls.ts";
@@ -16,7 +15,13 @@ import { type KeyStorage, keyStorageOf, storedTtlMs } from "./key-storage.ts";
 import { deleteAll, pagesOf } from "./keyv/batches.ts";
 import { Instances } from "./keyv/instances.ts";
 import { hasNoNamespace, keyv6Separator, withMark, withoutMark } from "./keyv/namespaces.ts";
-import { checkPrefixInCache, checkRedisOptions, type Refusals } from "./options.ts";
+import {
+  checkAdapterOptions,
+  checkClearedKeys,
+  checkPrefixInCache,
+  type OptionRules,
+  type Refusals,
+} from "./options.ts";
 
 const refusals: Refusals = {
   namespace: {
@@ -29,6 +34,12 @@ const refusals: Refusals = {
   },
   noNamespaceAffectsAll: { advice: "clear or iterate over each namespace", unless: [false] },
   connectionTimeout: { advice: "pass `timeoutMs` to `connect`" },
+};
+
+const rules: OptionRules = {
+  honored: ["prefix", "cache"],
+  expiryAdvice: "pass `ttl` to `new Keyv`, in milliseconds",
+  refusals,
 };
 
 /** A Keyv store backed by a rusty-boat cluster. Pass an instance to `new Keyv({ store })`. */
@@ -47,7 +58,7 @@ export class KeyvBoat {
   /**
    * Creates a store. With `cache`, it keeps its values in the cache of that name, which evicts them.
    * Otherwise they are ordinary keys. All keys start with `prefix`, which defaults to `keyv/`, or to
-   * no prefix in a cache. A prefix that ends in a letter or digit needs `widePrefixes`.
+   * no prefix in a cache. A prefix under which `clear` could delete other data needs `widePrefixes`.
    */
   constructor(
     boat: Boat,
@@ -57,10 +68,10 @@ export class KeyvBoat {
       readonly widePrefixes?: boolean;
     } = {},
   ) {
-    checkRedisOptions("KeyvBoat", options, refusals);
+    checkAdapterOptions("KeyvBoat", options, rules);
     checkPrefixInCache("KeyvBoat", options);
     const { cache, prefix = cache === undefined ? "keyv/" : "" } = options;
-    checkWidePrefix(prefix, options, "KeyvBoat");
+    checkClearedKeys("KeyvBoat", { boat, cache, prefix }, options);
     this.#storage = keyStorageOf(boat, cache);
     this.#prefix = prefix;
     this.#throwsOnErrors = ["throwOnErrors", "throwOnConnectError"].some((name) =>

@@ -6,7 +6,18 @@
 import type { Boat } from "../library/boat.ts";
 import { type Block, type Count, Counters, type Hit, type Window } from "./counters.ts";
 import type { LimiterStoreOptions } from "./express-rate-limit.ts";
-import { checkRedisOptions, invalidArgument, ioredisRefusals } from "./options.ts";
+import {
+  checkAdapterOptions,
+  invalidArgument,
+  ioredisRefusals,
+  type OptionRules,
+} from "./options.ts";
+
+const rules: OptionRules = {
+  honored: ["prefix"],
+  expiryAdvice: "set `ttl` in each of the module's `throttlers`",
+  refusals: ioredisRefusals,
+};
 
 /** The result of a hit. The times are in seconds. */
 export type ThrottlerRecord = {
@@ -22,7 +33,7 @@ export class BoatThrottlerStorage {
 
   /** Creates a storage that uses a client from `connect` or `open`. */
   constructor(boat: Boat, options: LimiterStoreOptions = {}) {
-    checkRedisOptions("BoatThrottlerStorage", options, ioredisRefusals);
+    checkAdapterOptions("BoatThrottlerStorage", options, rules);
     const { prefix = "throttler:", timeoutMs } = options;
     this.#counters = new Counters("BoatThrottlerStorage", boat, { prefix, timeoutMs });
   }

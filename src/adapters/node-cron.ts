@@ -4,7 +4,13 @@
  */
 import type { Boat } from "../library/boat.ts";
 import { BoatError, ConditionFailedError } from "../library/errors.ts";
-import { checkRedisOptions, invalidArgument, prefixRefusal } from "./options.ts";
+import { checkAdapterOptions, invalidArgument, type OptionRules } from "./options.ts";
+
+const rules: OptionRules = {
+  honored: ["prefix"],
+  expiryAdvice:
+    "remove it, because a run's claim lasts as long as node-cron asks, and at least an hour",
+};
 
 /** The interface that node-cron expects a run coordinator to implement. */
 export type RunCoordinator = {
@@ -26,7 +32,7 @@ export function runCoordinator(
   boat: Boat,
   options: { readonly prefix?: string } = {},
 ): RunCoordinator {
-  checkRedisOptions("runCoordinator", options, { keyPrefix: prefixRefusal });
+  checkAdapterOptions("runCoordinator", options, rules);
   const { prefix = "node-cron/" } = options;
   if (typeof prefix !== "string")
     throw invalidArgument("runCoordinator: `prefix` must be a string");

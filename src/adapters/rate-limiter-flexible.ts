@@ -8,11 +8,10 @@ import { RateLimiterRedis, RateLimiterRes } from "rate-limiter-flexible";
 import type { Boat } from "../library/boat.ts";
 import { BoatError } from "../library/errors.ts";
 import { type Count, Counters } from "./counters.ts";
-import { checkRedisOptions, invalidArgument, type Refusals } from "./options.ts";
+import { checkAdapterOptions, invalidArgument, type OptionRules } from "./options.ts";
 import { OutageGuard } from "./outage-guard.ts";
 
 type LibraryOption =
-  | "keyPrefix"
   | "points"
   | "duration"
   | "blockDuration"
@@ -30,47 +29,40 @@ type RedisOptions = ConstructorParameters<typeof RateLimiterRedis>[0];
 export type RateLimiterBoatOptions = Pick<RedisOptions, LibraryOption & keyof RedisOptions> & {
   /** A client from `connect` or `open`. */
   readonly storeClient: Boat;
+  /** The start of the counters' names. Limiters with the same `keyPrefix` share their counters. */
+  readonly keyPrefix: string;
   /** How long a call waits for the cluster. Default: the client's timeout. */
   readonly timeoutMs?: number;
 };
 
-const refusals: Refusals = {
-  customIncrTtlLuaScript: { advice: "remove it, because the store runs no scripts", unless: [""] },
+const rules: OptionRules = {
+  honored: ["keyPrefix", "duration"],
+  expiryAdvice: "use `duration`, in seconds",
+  refusals: {
+    customIncrTtlLuaScript: {
+      advice: "remove it, because the store runs no scripts",
+      unless: [""],
+    },
+  },
 };
-
-const defaultKeyPrefix = "rlflx";
-
-/** The settings that tell limiters apart. A limiter has them as properties, with their defaults. */
-const settingNames = [
-  "points",
-  "duration",
-  "blockDuration",
-  "blockOnConsumed",
-  "execEvenly",
-  "inMemoryBlockOnConsumed",
-  "inMemoryBlockDuration",
-] satisfies LibraryOption[];
-
-/** The settings of the first limiter with the default key prefix, by client and namespace. */
-const firstSettings = new WeakMap<Boat, Map<string, string>>();
 
 /** A limiter for rate-limiter-flexible 2.4 or later. */
 export class RateLimiterBoat extends RateLimiterRedis {
   readonly #counters: Counters;
   readonly #guard: OutageGuard | null;
 
-  /**
-   * Creates a limiter. Limiters with the same `keyPrefix` share their counters. Without a `keyPrefix`,
-   * it throws if it would share them with a limiter of this client that has other settings.
-   */
+  /** Creates a limiter. Each limit needs its own `keyPrefix`. */
   constructor(options: RateLimiterBoatOptions) {
-    checkRedisOptions("RateLimiterBoat", options, refusals);
+    checkAdapterOptions("RateLimiterBoat", options, rules);
+    if (typeof options.keyPrefix !== "string")
+      throw invalidArgument(
+        'RateLimiterBoat: `keyPrefix` must be a string, so that limiters do not share their counters; give each limiter its own `keyPrefix` (counters and blocks that were stored without one are under "rlflx")',
+      );
     const { storeClient, timeoutMs } = options;
     const counters = new Counters("RateLimiterBoat", storeClient, { prefix: "", timeoutMs });
     super(options);
     this.#counters = counters;
     this.#guard = options.rejectIfRedisNotReady ? new OutageGuard(storeClient.host()) : null;
-    if (this.keyPrefix === defaultKeyPrefix) this.#checkSharing(options);
   }
 
   /** @internal Adds to a counter, or replaces the counter if `isReplacing` is set. */
@@ -125,15 +117,5 @@ export class RateLimiterBoat extends RateLimiterRedis {
 
   #run<T>(call: () => Promise<T>): Promise<T> {
     return this.#guard === null ? call() : this.#guard.run(call);
-  }
-
-  #checkSharing({ storeClient, keyPrefix }: RateLimiterBoatOptions): void {
-    const { root, prefix } = storeClient.scope();
-    const settings = settingNames.map((name) => Reflect.get(this, name)).join();
-    const first = firstSettings.getOrInsert(root, new Map()).getOrInsert(prefix, settings);
-    if (keyPrefix === undefined && settings !== first)
-      throw invalidArgument(
-        `RateLimiterBoat: this limiter would share its counters with one that has other settings; give each limiter a \`keyPrefix\` (the existing counters and blocks are under "${defaultKeyPrefix}")`,
-      );
   }
 }

@@ -4,7 +4,7 @@ import { errorMessage } from "../../base/error.ts";
 import type { Boat } from "../../library/boat.ts";
 import { BoatError } from "../../library/errors.ts";
 import { limitedWarnings } from "../../library/warnings.ts";
-import { checkRedisOptions, type Refusals } from "../options.ts";
+import { checkAdapterOptions, type OptionRules } from "../options.ts";
 import { messagePack } from "./message-pack.ts";
 
 /** Options for an `Emitter`. `key` and `parser` must be the same as the servers'. */
@@ -39,8 +39,18 @@ export type SocketIoOptions = EmitterOptions & {
 /** @internal */
 export type Settings = Required<Omit<SocketIoOptions, "publishOnSpecificResponseChannel">>;
 
-/** `channelPrefix` is the `key` of Redis's sharded adapter. */
-const refusals: Refusals = { channelPrefix: { advice: "use `key`" } };
+const rules: OptionRules = {
+  honored: ["key"],
+  expiryAdvice: "remove it, because events have no expiry",
+  // `channelPrefix` is the `key` of Redis's sharded adapter.
+  refusals: {
+    channelPrefix: { advice: "use `key`" },
+    namespace: {
+      advice: "use `key` to separate applications, or `of` to select a namespace",
+      unless: [""],
+    },
+  },
+};
 
 /** @internal */
 export const adapterSettingsOf = (boat: Boat, options: SocketIoOptions): Settings =>
@@ -60,7 +70,7 @@ function settingsOf(boat: Boat, options: SocketIoOptions, call: string): Setting
     isClient(boat) && !isClient(options),
     "pass one client from `connect`, and then the options",
   );
-  checkRedisOptions(call, options, refusals);
+  checkAdapterOptions(call, options, rules);
   const warn = limitedWarnings(boat.host().clock, "`onError` and `onMissed` see all of them");
   const {
     key = "socket.io",

@@ -77,7 +77,8 @@ const adapters = {
     writes: { "a hit that starts a block": throttle },
   },
   RateLimiterBoat: {
-    create: (boat) => new RateLimiterBoat({ storeClient: boat, points: 5, duration: 3600 }),
+    create: (boat) =>
+      new RateLimiterBoat({ storeClient: boat, keyPrefix: "rlflx", points: 5, duration: 3600 }),
     prepare: (limiter) => limiter.consume("a"),
     writes: Object.fromEntries(
       ["consume", "penalty", "reward", "block", "set", "delete"].map((method) => [
@@ -104,7 +105,8 @@ for (const [adapter, { create, prepare, writes }] of Object.entries(adapters))
 
 test("RateLimiterBoat: a block that a full quota refuses at first completes before the client closes", async () => {
   const secret = await t.boat.createKey("app", { write: "rlflx:", quotaBytes: 100_000 });
-  const limiterOf = (storeClient) => new RateLimiterBoat({ storeClient, points: 5, duration: 60 });
+  const limiterOf = (storeClient) =>
+    new RateLimiterBoat({ storeClient, keyPrefix: "rlflx", points: 5, duration: 60 });
   const boat = await t.cluster.connect({ secret });
   await t.boat.put("rlflx:filler", "x".repeat(100_000));
   const blocking = limiterOf(boat).block("a", 900);

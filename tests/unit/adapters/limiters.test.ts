@@ -1,6 +1,6 @@
 /** Tests the adapters for rate limiting libraries, with the real libraries, on a simulated cluster. */
 import "reflect-metadata";
-import { describe, expect, setSystemTime, test } from "bun:test";
+import { describe, expect, setSystemTime, spyOn, test } from "bun:test";
 import { Reflector } from "@nestjs/core";
 import { ThrottlerGuard } from "@nestjs/throttler";
 import { rateLimit } from "express-rate-limit";
@@ -203,10 +203,10 @@ describe("the store for express-rate-limit", () => {
 describe.each([
   [2, flexible2, () => loadWithPackage("rate-limiter-flexible", "rate-limiter-flexible-2")],
   [11, flexible, async () => ({ RateLimiterBoat })],
-])("rate-limiter-flexible %d", async (version, library, load) => {
+])("rate-limiter-flexible %d", async (_, library, load) => {
   const { RateLimiterBoat: Limiter } = await load();
   const limiterOf = (options = {}) =>
-    new Limiter({ storeClient: t.boat, points: 3, duration: 60, ...options });
+    new Limiter({ storeClient: t.boat, keyPrefix: "rlflx", points: 3, duration: 60, ...options });
   /** Returns whether the call was allowed, the used and remaining points, and the seconds left. */
   const outcomeOf = async (call) => {
     const [isAllowed, result] = await call.then(
@@ -304,35 +304,16 @@ describe.each([
     );
   });
 
-  test.each([
-    { points: 4 },
-    { duration: 1 },
-    { blockDuration: 1 },
-    { execEvenly: true },
-    { points: 4, keyPrefix: undefined },
-    ...(version > 2 ? [{ blockOnConsumed: 9 }, { inMemoryBlockOnConsumed: 9 }] : []),
-  ])("a second limiter with %j needs a `keyPrefix`, a namespace or another client", (options) => {
-    limiterOf({ keyPrefix: "api", points: 100 });
-    for (const same of [{}, { blockDuration: 0, timeoutMs: 100 }]) limiterOf(same);
-    expect(() => limiterOf(options)).toThrow("give each limiter a `keyPrefix`");
-    for (const keyPrefix of ["login", "rlflx", ""]) limiterOf({ ...options, keyPrefix });
-    for (const storeClient of [t.other, t.boat.namespace("a/")])
-      limiterOf({ ...options, storeClient });
-    expect(() => limiterOf({ storeClient: t.boat.namespace("a/") })).toThrow("`keyPrefix`");
-    limiterOf();
+  test.each([undefined, null, 1])("a `keyPrefix` of %p is refused", async (keyPrefix) => {
+    expect(await errorOf(() => limiterOf({ keyPrefix }))).toMatchObject({
+      code: "invalid-argument",
+      message: expect.stringMatching(/give each limiter its own `keyPrefix`.*"rlflx"/),
+    });
   });
 
-  if (version > 2)
-    test("limiters that block in memory for different times need a `keyPrefix`", () => {
-      const create = (inMemoryBlockDuration) =>
-        limiterOf({ inMemoryBlockOnConsumed: 9, inMemoryBlockDuration });
-      create(1);
-      expect(() => create(2)).toThrow("`keyPrefix`");
-    });
-
-  test("a limiter without a `keyPrefix` does not join one that names the default", () => {
-    limiterOf({ keyPrefix: "rlflx" });
-    expect(() => limiterOf({ points: 4 })).toThrow("`keyPrefix`");
+  test("limiters with the same `keyPrefix` share a counter, whatever their settings", async () => {
+    await limiterOf({ points: 3 }).consume("a");
+    expect(await outcomeOf(limiterOf({ points: 9 }).consume("a"))).toEqual([true, 2, 7, 60]);
   });
 
   test("with `rejectIfRedisNotReady`, only the first call of an outage waits", async () => {
@@ -517,7 +498,13 @@ describe.each([
   [
     "rate-limiter-flexible",
     (storeClient) => {
-      const options = { storeClient, points: 2, duration: 10, blockDuration: 900 };
+      const options = {
+        storeClient,
+        keyPrefix: "rlflx",
+        points: 2,
+        duration: 10,
+        blockDuration: 900,
+      };
       const limiter = new RateLimiterBoat(options);
       const secondsLeft = (result) =>
         result instanceof Error ? result.code : Math.ceil(result.msBeforeNext / 1000);
@@ -575,7 +562,7 @@ describe.each([
 test("in a named key's full quota, `block(key, 0)` holds, and an uncounted hit is an error", async () => {
   const secret = await t.boat.createKey("app", { write: "rlflx:", quotaBytes: 100_000 });
   const storeClient = await t.cluster.connect({ secret });
-  const limiter = new RateLimiterBoat({ storeClient, points: 9, duration: 0 });
+  const limiter = new RateLimiterBoat({ storeClient, keyPrefix: "rlflx", points: 9, duration: 0 });
   await limiter.consume("counted", 9);
   await limiter.set("earlier", 99, 0);
   await t.boat.put("rlflx:filler", "x".repeat(100_000));
@@ -590,7 +577,12 @@ test("in a named key's full quota, `block(key, 0)` holds, and an uncounted hit i
 test("a flood evicts only windows, and stops neither limiters nor other writes", async () => {
   const secret = await t.boat.createKey("shop", { write: "shop/", quotaBytes: 20_000 });
   const shop = (await t.cluster.connect({ secret })).namespace("shop/");
-  const limiter = new RateLimiterBoat({ storeClient: shop, points: 1, duration: 60 });
+  const limiter = new RateLimiterBoat({
+    storeClient: shop,
+    keyPrefix: "rlflx",
+    points: 1,
+    duration: 60,
+  });
   const storage = new BoatThrottlerStorage(shop);
   const store = new RateLimitStore(shop);
   await limiter.block("blocked", 60);
@@ -615,7 +607,7 @@ test("a flood evicts only windows, and stops neither limiters nor other writes",
 test("permanent counters that fill their share get an error that names them", async () => {
   const secret = await t.boat.createKey("app", { write: "rlflx:", quotaBytes: 1000 });
   const storeClient = await t.cluster.connect({ secret });
-  const limiter = new RateLimiterBoat({ storeClient, points: 1, duration: 60 });
+  const limiter = new RateLimiterBoat({ storeClient, keyPrefix: "rlflx", points: 1, duration: 60 });
   await limiter.set("a", 0, 0);
   expect((await errorOf(limiter.set("b", 0, 0))).message).toContain("counters without a TTL");
   await limiter.consume("c");
@@ -633,7 +625,12 @@ test.each([9, 10])("at level %d, all three limiters work in a full store", async
   await t.restart(atLevel(level, (server) => (server.capacity = capacity)));
   await t.cluster.advance("4s");
   await fillStore(t.boat);
-  const limiter = new RateLimiterBoat({ storeClient: t.boat, points: 1, duration: 60 });
+  const limiter = new RateLimiterBoat({
+    storeClient: t.boat,
+    keyPrefix: "rlflx",
+    points: 1,
+    duration: 60,
+  });
   await limiter.block("a", 60);
   await limiter.block("forever", 0);
   expect((await limiter.penalty("forever")).msBeforeNext).toBe(-1);
@@ -649,7 +646,7 @@ describe.each([
   [
     "RateLimiterBoat",
     (storeClient, options) =>
-      new RateLimiterBoat({ storeClient, points: 1, duration: 1, ...options }),
+      new RateLimiterBoat({ storeClient, keyPrefix: "rlflx", points: 1, duration: 1, ...options }),
   ],
 ])("%s", (name, create) => {
   test.each([

@@ -1,6 +1,7 @@
 /**
  * Tests that each adapter honors or refuses every option of the Redis store that it replaces, and
  * accepts what that store ignores. The lists come from the source of the releases that are named.
+ * It also tests the rules that all adapters share, for the options that separate or expire data.
  */
 import { describe, expect, test } from "bun:test";
 import Keyv5 from "keyv-5";
@@ -243,6 +244,89 @@ describe.each(Object.entries(stores))("in place of %s", (_, { create, ...options
   test("options without an effect, and unknown fields, are accepted", () => {
     create({ ...options.accepted, fieldOfTheApplication: 1 });
   });
+});
+
+const dataOptions = {
+  ...{ prefix: "app/", key: "app/", keyPrefix: "app/", channelPrefix: "app/", namespace: "app/" },
+  ...{ base: "app/", db: 1, ttl: 60, ttlMs: 60_000, duration: 60, cache: "app" },
+};
+
+const emit = (sender) => publishedBy(sender);
+
+/** For each adapter, its name for the prefix, and a call that stores or publishes something. */
+const writes: Record<string, [prefixName: string, write: (adapter) => Promise<unknown>]> = {
+  "@keyv/redis": ["prefix", (one) => one.set("k", "v")],
+  "rate-limiter-flexible": ["keyPrefix", (one) => one.consume("k").then(() => {})],
+  "rate-limit-redis": ["prefix", (one) => one.increment("k").then(() => {})],
+  "connect-redis": ["prefix", (one) => new Promise((done) => one.set("k", {}, done))],
+  "@nest-lab/throttler-storage-redis": ["prefix", (one) => one.increment("k", 9000, 1, 0, "a")],
+  unstorage: ["prefix", (one) => one.setItem("k", "v")],
+  "@node-cron/redis-coordinator": ["prefix", (one) => one.shouldRun("k", 1)],
+  "@socket.io/redis-adapter": ["key", emit],
+  "@socket.io/redis-emitter": ["key", emit],
+};
+
+describe.each(Object.entries(stores))("the adapter for %s", (title, { create }) => {
+  const [prefixName, write] = writes[title.split(" ")[0]];
+
+  test.each(Object.entries(dataOptions))("honors or refuses `%s`", async (name, value) => {
+    let adapter: unknown;
+    try {
+      adapter = create({ [name]: value });
+    } catch ({ code, message }) {
+      expect([code, name === prefixName]).toEqual(["invalid-argument", false]);
+      expect(message).toContain(`\`${name}\` is not supported; `);
+      if (/^(prefix|key|keyPrefix|base|db)$/.test(name))
+        expect(message).toContain(`\`${prefixName}\``);
+      for (const missing of [undefined, null]) create({ [name]: missing });
+      return;
+    }
+    const published = await write(adapter);
+    if (write === emit) return expect(published).toStartWith(value);
+    if (name === "cache") return expect(await t.boat.cache("app").get("k")).not.toBeNull();
+    const [{ key }] = await t.boat.list();
+    if (typeof value === "string") expect(key).toContain(value);
+    else expect(await t.boat.ttl(key)).toBeWithin(59_000, 60_001);
+  });
+});
+
+test("unstorage's `setItem` refuses `ttlMs`", async () => {
+  const error = await errorOf(boatDriver({ boat: t.boat }).setItem("k", "v", { ttlMs: 1000 }));
+  expect([error.message, await keys()]).toEqual([expect.stringContaining("use `ttl`"), ""]);
+});
+
+describe.each([
+  ["KeyvBoat", (boat, options) => new KeyvBoat(boat, options)],
+  ["boatDriver", (boat, options) => boatDriver({ boat, ...options })],
+  ["BoatStore", (boat, options) => new BoatStore(boat, options)],
+])("the `clear` of %s", (name, create) => {
+  test.each(["queue/", "queue/mail/", "lock/", "elect/", "rate-limit/", "rate-"])(
+    "reaches the library's keys under %p only with `widePrefixes`",
+    (prefix) => {
+      expect(() => create(t.boat, { prefix })).toThrow("keys that rusty-boat keeps under");
+      create(t.boat, { prefix, widePrefixes: true });
+      create(t.boat.namespace("shop/"), { prefix });
+    },
+  );
+
+  test("does not reach the library's keys through a namespace", () => {
+    expect(() => create(t.boat.namespace("queue/"), {})).toThrow("`{ widePrefixes: true }`");
+  });
+
+  test("does not get an empty prefix", () => {
+    for (const boat of [t.boat, t.boat.namespace("shop/")])
+      for (const more of [{}, { widePrefixes: false }])
+        expect(() => create(boat, { prefix: "", ...more })).toThrow("`prefix`");
+  });
+
+  if (name !== "BoatStore")
+    test("accepts an empty prefix in a cache, or with `widePrefixes`", async () => {
+      await t.boat.put("order", "paid");
+      for (const prefix of ["", "queue/"]) await create(t.boat, { prefix, cache: "pages" }).clear();
+      expect(await keys()).toBe("order");
+      await create(t.boat, { prefix: "", widePrefixes: true }).clear();
+      expect(await keys()).toBe("");
+    });
 });
 
 test.each([

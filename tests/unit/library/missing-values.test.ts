@@ -183,7 +183,7 @@ const calls = {
   "runCoordinator(2)": [(o) => runCoordinator(boat, o), {}, "adapter"],
   "RateLimiterBoat(1)": [
     (o) => new RateLimiterBoat({ points: 1, duration: 1, ...o }),
-    { storeClient: boat },
+    { storeClient: boat, keyPrefix: "a" },
   ],
   "Emitter(2)": [(o) => new Emitter(boat, o), {}, "adapter"],
   "createAdapter(2)": [(o) => createAdapter(boat, o), {}, "adapter"],
