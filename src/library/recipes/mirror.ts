@@ -133,7 +133,7 @@ export class Mirror<T = unknown> {
 
   /**
    * Returns the entry for a key, or null if the key does not exist. Pass the full key, including
-   * the prefix. Until the key changes, each call returns the same entry.
+   * the prefix. Until the key changes, each call returns the same frozen entry.
    */
   get(key: string): TypedEntry<T> | null {
     if (typeof key !== "string" || !key.startsWith(this.#prefix))

@@ -5,6 +5,7 @@
 import { errorMessage } from "../../base/error.ts";
 import { type Entry, withTimes } from "../entry.ts";
 import { BoatError, shorten } from "../errors.ts";
+import { frozenCopy } from "./frozen-copy.ts";
 
 /** A validation error reported by a schema. */
 export type SchemaIssue = {
@@ -23,7 +24,10 @@ export type StandardSchema<T> = {
   };
 };
 
-/** An entry in a mirror, with its parsed `value`. */
+/**
+ * An entry in a mirror, with its parsed `value`. All callers share the entry, so the entry and its
+ * `value` are frozen, and each access to `bytes` returns a new copy.
+ */
 export type TypedEntry<T> = Entry & {
   /**
    * The value parsed as JSON, or as text if it is not JSON. If the mirror has a schema, this
@@ -40,10 +44,10 @@ export async function toTypedEntry<T>(
   entry: Entry,
   schema: StandardSchema<T> | undefined,
 ): Promise<TypedEntry<T>> {
-  let result = schema === undefined ? null : await validate(entry, schema);
+  let result = schema === undefined ? null : frozenResult(await validate(entry, schema));
   const { key, revision, bytes, text, json } = entry;
   const value = (): T => {
-    result ??= { value: readingsOf(entry)[0] as T };
+    result ??= { value: frozenCopy(readingsOf(entry)[0] as T) };
     if (result.issues === undefined) return result.value;
     const reasons = result.issues.map(formatIssue).join("; ");
     throw new BoatError(`the value of "${shorten(key)}" is invalid: ${reasons}`, {
@@ -52,11 +56,18 @@ export async function toTypedEntry<T>(
     });
   };
   const issues = result?.issues ?? null;
-  const typed = withTimes({ key, revision, bytes, text, json, issues }, entry);
+  const typed = withTimes({ key, revision, text, json, issues }, entry);
+  Object.defineProperty(typed, "bytes", { get: () => bytes.slice(), enumerable: true });
   // An invalid entry's getter is not enumerable, so that the entry can be copied and printed.
-  const property = { get: value, enumerable: issues === null };
-  return Object.defineProperty(typed, "value", property) as TypedEntry<T>;
+  Object.defineProperty(typed, "value", { get: value, enumerable: issues === null });
+  return Object.freeze(typed) as TypedEntry<T>;
 }
+
+/** A schema's result and its list of issues can be instances of classes, as in ArkType. */
+const frozenResult = <T>(result: SchemaResult<T>): SchemaResult<T> =>
+  result.issues === undefined
+    ? { value: frozenCopy(result.value) }
+    : { issues: frozenCopy([...result.issues]) };
 
 /**
  * Returns the possible interpretations of a value, with JSON first. `put` stores strings without
