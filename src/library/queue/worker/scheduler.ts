@@ -4,7 +4,7 @@
  */
 import { toSafeMessage } from "../../../base/safe-message.ts";
 import { parseTrigger } from "../../../operations/queues/queue-keys.ts";
-import { type BoatError, quote } from "../../errors.ts";
+import { quote } from "../../errors.ts";
 import { Alarm } from "../../host/alarm.ts";
 import { type Host, retryMs } from "../../host/host.ts";
 import { Retries } from "../../host/retries.ts";
@@ -13,14 +13,13 @@ import { isFullError, type QueueKeys } from "../jobs.ts";
 import { setBackMsMax } from "../schedule-times.ts";
 import { rewindSchedules, runTrigger, type SkippedRun } from "../schedules.ts";
 import { waitMsMax } from "./due-jobs.ts";
-import { StalledSchedules } from "./stalled-schedules.ts";
+import { StalledSchedules, type StallOptions } from "./stalled-schedules.ts";
 
 const triggersMax = 100;
 
-type SchedulerOptions = {
+type SchedulerOptions = StallOptions & {
   readonly signal: AbortSignal;
   readonly onError: (error: unknown) => void;
-  readonly onStalled: (error: BoatError) => void;
 };
 
 /** @internal */
@@ -44,7 +43,7 @@ export class Scheduler {
     this.#keys = keys;
     this.#options = options;
     this.#alarm = new Alarm(host, options.signal);
-    this.#stalled = new StalledSchedules(host, keys, options.onStalled);
+    this.#stalled = new StalledSchedules(host, keys, options);
   }
 
   /** Triggers an immediate check. Call this when the schedules may have changed. */

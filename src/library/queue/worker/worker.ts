@@ -125,7 +125,12 @@ export class Worker {
       reports,
       awaitLateJobs,
     });
-    this.#scheduler = new Scheduler(host, keys, { signal, onError, onStalled: reports.onStalled });
+    this.#scheduler = new Scheduler(host, keys, {
+      signal,
+      onError,
+      onStalled: reports.onStalled,
+      runTimeoutMs: settings.runTimeoutMs,
+    });
     const limitTo = (jobsMax: number, discardExcess: DiscardExcess): CountLimit =>
       new CountLimit(host, keys, { jobsMax, discardExcess, signal, onError });
     this.#failedLimit = limitTo(settings.keepFailedCount, discardFailedExcess);

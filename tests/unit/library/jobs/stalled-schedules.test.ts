@@ -33,7 +33,7 @@ async function start(handler: (run: number) => unknown, options = {}) {
 
 const hangsOnce = (run: number) => (run === 1 ? hang() : undefined);
 const idInRemedy = (message: string): string =>
-  JSON.parse(/queue\.cancel\((".*")\)/.exec(message)![1]!);
+  JSON.parse(/`queue\.\w+\((".*")[,)]/.exec(message)![1]!);
 
 describe("a run that never returns is reported once, and canceling it continues the schedule", () => {
   test.each([
@@ -73,14 +73,54 @@ test("`runTimeoutMs` prevents a stall", async () => {
   expect([ids.length > 8, stalls]).toEqual([true, []]);
 });
 
+describe.each([
+  ["its own run", {}, null, '`overlap: "allow"`'],
+  ["its own run in a group", { group: "g" }, null, "no `group`"],
+  ["a job of its group", { group: "g" }, { group: "g" }, "another `group`"],
+  ["another job", {}, {}, "add a worker"],
+])("if a schedule waits for %s", (_, options, otherJob, advice) => {
+  async function stallsWith(workOptions, minutes: number): Promise<string[]> {
+    const { queue, stalls } = await start(hangsOnce, workOptions);
+    if (otherJob !== null) await queue.add(null, otherJob);
+    await queue.repeat("s", null, { everyMs, ...options });
+    await advance(minutes);
+    return stalls;
+  }
+
+  test("a run within `runTimeoutMs` is not reported", async () => {
+    expect(await stallsWith({ runTimeoutMs: 20 * minute, attempts: 1 }, 26)).toEqual([]);
+  });
+
+  test("without `runTimeoutMs`, the advice that loses no work comes first", async () => {
+    const [harmless, rest] = (await stallsWith({}, 16))[0].split("Only if it hangs");
+    expect(harmless).toMatch(/has been running for \d+ minutes.*raise `concurrency`/);
+    expect([harmless.includes(advice), harmless.includes("cancel")]).toEqual([true, false]);
+    expect(rest).toContain("queue.cancel(");
+  });
+});
+
+test("a job that outlasts `runTimeoutMs` on a worker without that limit is reported", async () => {
+  const queue = t.other.queue("q");
+  await queue.repeat("s", null, { everyMs, overlap: "skip" });
+  const worker = await queue.work(hang, { onError() {} });
+  await advance(2.5);
+  void worker.stop({ timeoutMs: 60 * minute }).catch(() => {});
+  const { stalls } = await start(hang, { runTimeoutMs: 15 * minute });
+  await advance(14);
+  expect(stalls).toEqual([]);
+  await advance(6);
+  expect(stalls).toEqual([expect.stringContaining("give every worker a `runTimeoutMs`")]);
+});
+
 test.each([
   ["in a long backoff", { backoffMs: () => 60 * minute }, () => Promise.reject(new Error("no"))],
   ["that times out again and again", { backoffMs: 0, runTimeoutMs: 1.7 * minute }, hang],
-])("a run %s is reported", async (_, options, handler) => {
+])("a run %s is reported, without the advice to cancel it", async (_, options, handler) => {
   const { queue, ids, stalls } = await start(handler, { attempts: 100, ...options });
   await queue.repeat("s", null, { everyMs });
   await advance(16);
   expect(stalls.map(idInRemedy)).toEqual([ids[0]]);
+  expect(stalls[0]).not.toContain("cancel");
 });
 
 test.each([
@@ -93,6 +133,7 @@ test.each([
   await queue.repeat("long".repeat(70), null, { everyMs });
   await advance(18);
   expect([stalls.length, new Set(stalls.map(idInRemedy))]).toEqual([3, new Set(ids)]);
+  expect(stalls.join()).not.toContain("cancel");
 });
 
 test("the schedule's own run is reported while other jobs come and go, or hang as well", async () => {
