@@ -40,16 +40,18 @@ const toleranceMs = 90;
  */
 const ignoredFields = ["message", "stack", "worker", "revision", "created", "token", "lease"];
 
+const randomId = /\b([0-9a-f]{24}|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})\b/g;
+
 /**
  * Runs `call` and returns its result as a JSON value. An error becomes `{ error: code, message }`,
- * and random job IDs are replaced with a constant.
+ * and random job IDs and UUIDs are replaced with a constant.
  */
 export async function outcomeOf(call: () => unknown): Promise<unknown> {
   try {
     const json = JSON.stringify((await call()) ?? null, (_, value) =>
       typeof value === "number" && !Number.isFinite(value) ? `${value}` : value,
     );
-    return JSON.parse(json.replaceAll(/\b[0-9a-f]{24}\b/g, "random"));
+    return JSON.parse(json.replaceAll(randomId, "random"));
   } catch (error) {
     const { code, name, message } = error as Library.BoatError;
     return { error: code ?? name, message };
