@@ -46,7 +46,9 @@ export function startBucket(
     }
     if (!objects.has(name)) names.splice(indexAfter(name), 0, name);
     objects.set(name, Buffer.concat(uploads.get(name) ?? [body]));
-    return new Response(uploads.delete(name) ? "<CompleteMultipartUploadResult/>" : null);
+    return new Response(uploads.delete(name) ? "<CompleteMultipartUploadResult/>" : null, {
+      headers: { etag: '"1"' },
+    });
   }
 
   const server = Bun.serve({

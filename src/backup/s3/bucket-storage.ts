@@ -149,8 +149,10 @@ export class BucketStorage implements Storage {
   ): Promise<void> {
     const { partBytes } = this.#limits;
     const first = (await parts.next()).value ?? emptyBytes;
-    if (first.length < partBytes)
-      return this.#requests.send({ method: "PUT", name, body: first }, attempts, checkStored);
+    if (first.length < partBytes) {
+      await this.#requests.send({ method: "PUT", name, body: first }, attempts, etagOf);
+      return;
+    }
     const start = { method: "POST", name, query: { uploads: "" } } as const;
     const uploadId = await this.#requests.send(start, attempts, parseUploadId);
     try {
@@ -264,11 +266,7 @@ function parseUploadId({ body }: S3Response): string {
   return id;
 }
 
-/** S3 confirms a file with an empty body. A page without an ETag comes from something else. */
-function checkStored(response: S3Response): void {
-  if (response.body.length > 0) etagOf(response);
-}
-
+/** S3 confirms every upload with an ETag. A response without one comes from something else. */
 function etagOf({ headers }: S3Response): string {
   const etag = headers.get("etag");
   if (etag === null) throw new Error("the response has no ETag");

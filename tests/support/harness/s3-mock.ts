@@ -89,7 +89,7 @@ export function startS3({ pageKeys = 1000, hostname = "127.0.0.1", port = 0 } = 
       }
       case "put":
         objects.set(key, body);
-        return new Response();
+        return new Response(null, { headers: { etag: `"${md5}"` } });
       case "start":
         uploads.set(id, []);
         return new Response(`<Result><UploadId>${escaped(id)}</UploadId></Result>`);

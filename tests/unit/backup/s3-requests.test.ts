@@ -219,6 +219,7 @@ test.each([
   ["is not a complete S3 listing", [], (storage) => storage.list({})],
   ["has no UploadId", [], upload],
   ["has no ETag", [started], upload],
+  ["has no ETag", [], (storage) => storage.write("a", [new Uint8Array(1)], {})],
   [
     "has 0 of 1 bytes",
     [answer("ab")],

@@ -270,7 +270,9 @@ function hostedProvider(refusal: () => Response) {
     urls.push(`${host}${pathname}`);
     const isHosted = host === "bucket.s3.test" && !pathname.startsWith("/bucket/");
     if (!isHosted) return refusal();
-    return new Response(pathname === "/" ? "<ListBucketResult></ListBucketResult>" : null);
+    return new Response(pathname === "/" ? "<ListBucketResult></ListBucketResult>" : null, {
+      headers: { etag: "e" },
+    });
   }) as typeof fetch);
   return { urls, [Symbol.dispose]: () => mock.mockRestore() };
 }
