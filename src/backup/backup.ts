@@ -127,10 +127,9 @@ export class Backup {
     const startedAtMs = unixMs();
     // Save users and named keys first, so that the target never holds data without its access
     // rules.
-    const saveAccess = () => backup.saveAccess(target, { keepsExtraRecipients: true });
-    await saveAccess();
+    await backup.saveAccess(target);
     await source.reportStored(await backup.writeFull(target), startedAtMs);
-    await saveAccess();
+    await backup.saveAccess(target);
     await backup.removeObsolete(target);
   }
 
@@ -177,7 +176,8 @@ export class Backup {
       const from = nextRevision(backup.fetched);
       this.#context.report({ kind: "following", from, ...this.#target.encryption });
       const end = await this.#runLoops(backup);
-      // Another process has begun to encrypt the backup, so write no more unencrypted files.
+      // Another process has begun to encrypt the backup, or has added a recipient, so write no
+      // more files with the old settings.
       if (end instanceof BackupKeyError) throw end;
       const isReplaced = end instanceof StoreChangedError || end instanceof OtherStoreError;
       // If the store was replaced, the changes that the backup has fetched but not yet saved can

@@ -4,7 +4,7 @@
  */
 
 import { exitCodes, OperatorError } from "../base/error.ts";
-import { noRevision, type Revision } from "../base/ids.ts";
+import { noRevision, noStore, type Revision, type StoreId } from "../base/ids.ts";
 import { pluralize } from "../base/plural.ts";
 import {
   type LeaseId,
@@ -13,7 +13,7 @@ import {
   putOperation,
   type Reply,
 } from "../operations/command.ts";
-import { chooseJump } from "../operations/revision-jump.ts";
+import { chooseJump, jumpedRevisionMin } from "../operations/revision-jump.ts";
 import type { KeyChange } from "./batches.ts";
 import type { Destination } from "./destination.ts";
 import { JobKeys } from "./job-keys.ts";
@@ -35,6 +35,14 @@ type Batch = {
 };
 
 type InFlight = { readonly keys: ReadonlySet<string>; readonly counted: Promise<void> };
+
+/** The store that the data of an import or a restore comes from. */
+export type SavedStore = {
+  /** `noStore` if the data does not name its store, and null if it comes from another system. */
+  readonly store: StoreId | null;
+  /** The highest revision that the data mentions. */
+  readonly lastRevision: number;
+};
 
 export class BatchWriter {
   /**
@@ -107,7 +115,8 @@ export class BatchWriter {
    * reuse a revision or lease ID that the source cluster has already issued. Call this method
    * before each write. Throws if the caller may not raise a revision that is too low.
    */
-  async jumpOver(knownRevision: number): Promise<void> {
+  async jumpOver(saved: SavedStore): Promise<void> {
+    const knownRevision = saved.lastRevision;
     this.#knownRevision = Math.max(this.#knownRevision, knownRevision);
     if (knownRevision <= this.#jumpedOver) return;
     const destination = this.#destination;
@@ -117,26 +126,35 @@ export class BatchWriter {
       await destination.expect(operation);
     } catch (error) {
       // Raising the revision affects the whole store, so a caller with a named key may lack the
-      // permission. That is harmless only if the store has already reached the saved revision.
+      // permission.
       if (!(error instanceof OperatorError && error.details.code === "not-permitted")) throw error;
-      const current = await destination.source.currentRevision();
-      this.#jumpedOver = current;
-      if (current < knownRevision)
-        throw lowerTokensError(destination.name, {
-          current,
-          saved: knownRevision,
-          jump: operation.revision,
-        });
+      this.#jumpedOver = await this.#checkRevision(saved);
     }
   }
 
   /** Throws if `jumpOver` would refuse a named key, but changes nothing. */
-  async checkJump(knownRevision: number): Promise<void> {
+  async checkJump(saved: SavedStore): Promise<void> {
+    if (await this.#destination.source.hasNamedKey()) await this.#checkRevision(saved);
+  }
+
+  /**
+   * Returns the store's revision, and throws if it needs a jump. Another store kept issuing tokens
+   * after its data was saved, so passing the saved revision with ordinary writes is not enough.
+   */
+  async #checkRevision({ store, lastRevision }: SavedStore): Promise<Revision> {
     const destination = this.#destination;
     const current = await destination.source.currentRevision();
-    if (current >= knownRevision || !(await destination.source.hasNamedKey())) return;
-    const jump = chooseJump({ unixMs: destination.unixMs(), knownRevision }).revision;
-    throw lowerTokensError(destination.name, { current, saved: knownRevision, jump });
+    const refuse = (problem: string): OperatorError =>
+      lowerTokensError(destination.name, {
+        problem,
+        jump: chooseJump({ unixMs: destination.unixMs(), knownRevision: lastRevision }).revision,
+      });
+    if (current < lastRevision)
+      throw refuse(`the store is at revision ${current}, below the saved revision ${lastRevision}`);
+    if (store === null || current >= jumpedRevisionMin) return current;
+    if (store === (await destination.source.identity()).id) return current;
+    const origin = store === noStore ? "does not name its store" : "comes from another store";
+    throw refuse(`the data ${origin}, which may have issued tokens above revision ${current}`);
   }
 
   /**
@@ -296,15 +314,15 @@ export class BatchWriter {
 
 const lowerTokensError = (
   name: string,
-  revisions: { readonly current: number; readonly saved: number; readonly jump: number },
+  { problem, jump }: { readonly problem: string; readonly jump: number },
 ): OperatorError =>
   new OperatorError({
     code: "not-permitted",
     message: `${name} would lower the fencing tokens`,
-    reason: `the store is at revision ${revisions.current}, below the saved revision ${revisions.saved}, and this key may not raise it`,
+    reason: `${problem}, and this key may not raise the revision`,
     suggestions: [
       "run the command with a client key, an operator key or the secret",
-      `raise the revision with such a key first, then run this command again: echo '(jump ${revisions.jump})' | rusty-boat client --nodes HOST:PORT --secret-file FILE`,
+      `raise the revision with such a key first, then run this command again: echo '(jump ${jump})' | rusty-boat client --nodes HOST:PORT --secret-file FILE`,
     ],
     exitCode: exitCodes.negative,
     applied: "no",

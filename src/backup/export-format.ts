@@ -4,7 +4,7 @@
  *
  * ```
  *   First line:
- *     {"export":"rusty-boat","version":1,"prefix":"","revision":42}
+ *     {"export":"rusty-boat","version":1,"prefix":"","revision":42,"store":"5f0c2a9e41d7"}
  *   A key (bytes that are not valid UTF-8 are written as {"b64":"…"}):
  *     {"key":"color","value":"blue","revision":7}
  *   A key with a lease:
@@ -27,12 +27,20 @@
  * The checksum is a sum of CRC-32s: one for each key with its value and lease, and one for the
  * revision and cluster in the first line. It therefore stays valid if the keys are sorted or the
  * lines are reformatted. Release 0.2.0 does not know about `expiresAt`, so that field is covered by
- * a separate sum, `expiryChecksum`.
+ * a separate sum, `expiryChecksum`. No sum covers `store`, which is absent up to release 0.13.0: a
+ * damaged ID only makes the export count as another store's.
  */
 import { bytesJson, emptyBytes, encodeUtf8, keyJson, toBinaryString } from "../base/bytes.ts";
 import { crc32, crc32OfText } from "../base/checksum.ts";
 import { explainDuration, formatDuration, parseDuration } from "../base/duration.ts";
-import { formatClusterId, formatHash, isUint48 } from "../base/ids.ts";
+import {
+  formatClusterId,
+  formatHash,
+  formatStoreId,
+  isUint48,
+  noStore,
+  type StoreId,
+} from "../base/ids.ts";
 import { fieldText, parseJson } from "../base/json-text.ts";
 import { parseTimestamp } from "../base/timestamp.ts";
 import { type KeyVersion, type LeaseId, noLease, storeLimits } from "../operations/command.ts";
@@ -109,15 +117,17 @@ export class ExportLines {
   first(head: {
     prefix: string;
     revision: number;
+    store: StoreId;
     cluster: number | null;
     hasAuth: boolean;
     leadMs: number;
   }): object {
-    const { prefix, revision, cluster } = head;
+    const { prefix, revision, store, cluster } = head;
     this.#checksum.addFirst(head);
     const line = { export: formatName, version: exportVersion, prefix: keyJson(prefix), revision };
     return {
       ...line,
+      ...(store === noStore ? {} : { store: formatStoreId(store) }),
       ...(cluster === null ? {} : { cluster: formatClusterId(cluster) }),
       ...(head.hasAuth ? { etcdAuth: true } : {}),
       ...(head.leadMs ? { leadMs: head.leadMs } : {}),
@@ -148,6 +158,7 @@ export type ExportLine =
       readonly version: number;
       readonly revision: number;
       readonly cluster: number | null;
+      readonly store?: StoreId;
       readonly hasAuth?: true;
       readonly leadMs?: number;
     }
@@ -173,7 +184,14 @@ export function parseExportLine(text: string, value = parseObject(text)): Export
       cluster: id,
     } as const;
     const lead = Number.isSafeInteger(value["leadMs"]) ? { leadMs: value["leadMs"] as number } : {};
-    return { ...first, ...lead, ...(value["etcdAuth"] === true ? { hasAuth: true } : {}) };
+    const storeId = Number(`0x${textOf(value["store"])}`);
+    const store = isUint48(storeId) ? { store: storeId } : {};
+    return {
+      ...first,
+      ...store,
+      ...lead,
+      ...(value["etcdAuth"] === true ? { hasAuth: true } : {}),
+    };
   }
   if (value["end"] === formatName) {
     const { keys, checksum, expiryChecksum } = value;

@@ -13,7 +13,7 @@ import {
   formatTime,
 } from "./backup-file.ts";
 import { type BackupFile, Catalog, formatSpan, type Span } from "./catalog.ts";
-import { BackupKeyError, notEncryptedError } from "./encryption/errors.ts";
+import { BackupKeyError, notEncryptedError, untrustedFileError } from "./encryption/errors.ts";
 import {
   type Encryption,
   encryptionFor,
@@ -27,7 +27,7 @@ import { type OpenFile, readAhead } from "./read-ahead.ts";
 import type { RestorePoint } from "./restore-point.ts";
 import { missingAccessWarning, readAccessFile, type SavedAccess } from "./saved-access.ts";
 import { collect } from "./source.ts";
-import { type BackupTarget, TargetError } from "./target.ts";
+import { type BackupTarget, otherFileAdvice, TargetError } from "./target.ts";
 
 type ReadOptions = {
   /** Called after each page. Throw from it to cancel the read. */
@@ -58,6 +58,10 @@ export type Loaded = {
    * (`FileNotes`). Null if there is nothing to warn about.
    */
   readonly warning: string | null;
+  /** See `findPlainFile`. */
+  readonly plainFile: string | null;
+  /** True if the latest state was asked for, but the backup has later changes beyond a gap. */
+  readonly endsAtGap: boolean;
 };
 
 /**
@@ -163,17 +167,13 @@ export async function loadBackup(
       const wanted = { ...options, revision: found.revision, notes };
       const { files, ...loaded } = await loadFromNewestCopy(target, catalog, wanted);
       const warnings = [found.warning, ...notes.warningsFor(files)];
-      // An unencrypted file may predate the encryption, but it could also have been planted.
-      const plain = findPlainFile(target, catalog, files);
-      if (plain !== null)
-        warnings.push(
-          `${plain} is not encrypted, so anyone with write access to the target could have written it`,
-        );
       return {
         ...loaded,
         encryption: notes.encryptionOf(files),
         store: catalog.owner.id,
         lastRevision: catalog.newest!.to,
+        plainFile: findPlainFile(target, catalog, files),
+        endsAtGap: options.moment.kind === "latest" && found.warning !== null,
         warning: warnings.filter((warning) => warning !== null).join("; ") || null,
       };
     } catch (error) {
@@ -200,10 +200,17 @@ function followsNewestCopy(moment: RestorePoint, catalog: Catalog): boolean {
 
 /**
  * Returns the most recently saved users and named keys, or null if the backup has no access file.
+ * If the target has a key, throws for an unencrypted file unless `acceptsUnencrypted` is set.
  */
-export async function loadAccess(target: BackupTarget): Promise<SavedAccess | null> {
+export async function loadAccess(
+  target: BackupTarget,
+  { acceptsUnencrypted = false }: { readonly acceptsUnencrypted?: boolean | undefined } = {},
+): Promise<SavedAccess | null> {
   for (let attempt = 1; ; attempt++) {
-    const file = (await target.list()).access.at(-1);
+    const catalog = await target.list();
+    const plain = findPlainFile(target, catalog, []);
+    if (plain !== null && !acceptsUnencrypted) throw untrustedFileError(plain);
+    const file = catalog.access.at(-1);
     try {
       return file === undefined ? null : await readAccessFile(target, file);
     } catch (error) {
@@ -219,7 +226,7 @@ async function listBackup(target: BackupTarget): Promise<Catalog> {
     code: "no-backup",
     message: `there is no backup in ${target.location}`,
     reason: catalog.files.length === 0 ? "it contains no backup files" : "it contains no full copy",
-    suggestions: ["check the path", "for the output of `client export`, use `client import FILE`"],
+    suggestions: ["check the path", ...otherFileAdvice],
     exitCode: catalog.files.length === 0 ? exitCodes.negative : exitCodes.dataDamaged,
   });
 }
@@ -490,7 +497,7 @@ export async function verifyBackup(target: BackupTarget, options: ReadOptions): 
     }
     done += file.bytes;
   }
-  const access = await orUnreadable(loadAccess(target));
+  const access = await orUnreadable(loadAccess(target, { acceptsUnencrypted: true }));
   const end = { revision: catalog.spans().at(-1)!.to, warning: null };
   const latest = await orUnreadable(
     findRevision(target, catalog, { kind: "latest" }).catch((error) => {

@@ -52,6 +52,9 @@ export const savedAccessSchema = struct({
 });
 export type SavedAccess = ValueOf<typeof savedAccessSchema>;
 
+export const hasAccessRules = ({ roles, users, keys }: SavedAccess): boolean =>
+  roles.length + users.length + keys.length > 0;
+
 /** Returns the warning for a restore into another store, if the backup lacks the access rules. */
 export function missingAccessWarning(saved: SavedAccess | null): string | null {
   if (saved === null)

@@ -14,6 +14,7 @@ import { applicationGarbage } from "../platform/application-garbage.ts";
 import { systemDriveFlush } from "../platform/drive-flush.ts";
 import { createFolders, inheritOwner } from "../platform/file-owner.ts";
 import { readFolderNames } from "../platform/folder-names.ts";
+import { loneSnapshotAdvice } from "../storage/file-names.ts";
 import {
   type BackupBlock,
   decodeBackupFile,
@@ -47,6 +48,12 @@ const lockCodes = ["ObjectLockedByBucketPolicy", "RetentionPolicyNotMet"];
 
 /** The code with which S3 refuses to read an archived object. */
 const archivedCode = "InvalidObjectState";
+
+/** The advice for a path that is not a backup, but may hold data in another form. */
+export const otherFileAdvice: readonly string[] = [
+  "for the output of `client export`, use `client import FILE`",
+  loneSnapshotAdvice,
+];
 
 function adviceFor(location: string, problem: string): string {
   if (!location.startsWith("s3://")) return "check the path, its permissions and the free space";
@@ -89,7 +96,10 @@ export class TargetError extends OperatorError {
       code: "backup-target-failed",
       message: `cannot ${action} ${location}`,
       reason: code === null || text.includes(code) ? text : `${code}: ${text}`,
-      suggestions: [adviceFor(location, `${code} ${text}`)],
+      suggestions:
+        code === "ENOTDIR" && action === "list"
+          ? ["pass the backup's folder, not a file", ...otherFileAdvice]
+          : [adviceFor(location, `${code} ${text}`)],
       exitCode: exitCodes.environment,
     });
     // A bucket has no folder that could be missing. "NoSuchKey" for a listing points to a wrong

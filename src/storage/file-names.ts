@@ -76,6 +76,10 @@ export const findRescuedSegment = (node: NodeId, names: readonly string[]): stri
     names.includes(name),
   ) ?? null;
 
+/** `cluster recover` takes the index from the snapshot's header, so any index in the name will do. */
+export const loneSnapshotAdvice =
+  "for a node's snapshot, copy it into an empty folder as node1.000000000000001.snap, and run `rusty-boat cluster recover --data FOLDER --from 1 --out recovered`";
+
 /** Returns the node of each complete snapshot. */
 export const snapshotNodes = (names: readonly string[]): readonly NodeId[] =>
   names.map((name) => Number(/^node(\d+)\.\d{15}\.snap$/.exec(name)?.[1])).filter(isNodeId);

@@ -73,6 +73,11 @@ const levelAt = 34;
 const configurationOffset = (hasLevel: boolean): number => (hasLevel ? levelAt + 2 : levelAt);
 const endPayloadBytes = 6;
 
+/** Returns true if a file that starts with these bytes is a snapshot. No text has the version's zero byte. */
+export const isSnapshotStart = (bytes: Uint8Array): boolean =>
+  magic.every((byte, at) => bytes[frameBytes + at] === byte) &&
+  bytes[frameBytes + magic.length + 1] === 0;
+
 /**
  * Encodes the blocks of one snapshot file, in order. The returned bytes are views into a single
  * buffer that is reused after `drain()`, so writing a snapshot creates little garbage. A server

@@ -54,7 +54,7 @@ async function start(level?: number) {
     const destination = new Destination("the import", as);
     const live = new LiveKeys(destination);
     const writer = new BatchWriter(destination, { live });
-    await writer.jumpOver(0);
+    await writer.jumpOver({ store: null, lastRevision: 0 });
     for (let at = 0; at < keys.length; at += 2)
       await writer.write(keys.slice(at, at + 2), { cluster: isOwn ? target.cluster : null });
     await writer.finish();

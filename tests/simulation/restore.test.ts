@@ -735,10 +735,12 @@ test("without an operator key, a backup omits the users and a restore cannot pro
     reason: "this requires an operator key",
   });
   expect(site.content()).toEqual([]);
-  await old.backUp(target);
-  expect((await failureOf(site.restore(target)))?.code).toBe("access-not-restored");
+  expect((await failureOf(old.backUp(target)))?.code).toBe("not-permitted");
+  const { target: other } = memoryTarget();
+  await old.backUp(other);
+  expect((await failureOf(site.restore(other)))?.code).toBe("access-not-restored");
   expect(site.content()).toEqual([]);
-  expect((await site.restore(target, { withoutAuth: true })).warnings).toEqual([
+  expect((await site.restore(other, { withoutAuth: true })).warnings).toEqual([
     expect.stringContaining("it ran without an operator key"),
   ]);
 });

@@ -20,6 +20,22 @@ export const missingKeyError = (location: string): BackupKeyError =>
     exitCode: exitCodes.usage,
   });
 
+/** A backup with these recipients would leave a recovery key without the latest state. */
+export class MissingRecipientError extends BackupKeyError {
+  constructor(path: string, counts: { readonly saved: number; readonly given: number }) {
+    super({
+      code: "backup-key-missing",
+      message: `${path} is encrypted for ${counts.saved} keys, but this backup only for ${counts.given}`,
+      reason: "a recovery key could no longer restore the latest state",
+      suggestions: [
+        "give every backup of this target the same --backup-recipient",
+        "to remove a recipient, use another folder or prefix",
+      ],
+      exitCode: exitCodes.usage,
+    });
+  }
+}
+
 export const wrongKeyError = (path: string, keySource: string): BackupKeyError =>
   new BackupKeyError({
     code: "backup-key-wrong",
@@ -43,4 +59,24 @@ export const notEncryptedError = (path: string): OperatorError =>
       "to verify an unencrypted backup, omit --backup-key-file and unset RUSTY_BOAT_BACKUP_KEY",
     ],
     exitCode: exitCodes.negative,
+  });
+
+/** An unencrypted file may predate the encryption, but it could also have been planted. */
+export const untrustedFileError = (path: string): OperatorError =>
+  new OperatorError({
+    code: "backup-not-encrypted",
+    message: `cannot restore from ${path}`,
+    reason:
+      "a key was given, but the file is not encrypted, so anyone with write access to the target could have written it",
+    suggestions: [
+      {
+        commandLine:
+          "if the file is yours, as from before the encryption, pass --accept-unencrypted",
+        embedded:
+          "if the file is yours, as from before the encryption, open the folder without `backup` and `restoreIfEmpty`, and run `rusty-boat cluster restore TARGET --backup-key-file FILE --accept-unencrypted` while it is open",
+      },
+      "otherwise, move the file out of the target",
+    ],
+    exitCode: exitCodes.negative,
+    effect: "nothing was written",
   });

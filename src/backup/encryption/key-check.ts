@@ -51,15 +51,6 @@ export async function countOtherRecipients(
   return !recipients || recipients.fingerprint === target.key.fingerprint ? null : recipients.count;
 }
 
-/** Returns true if the file is encrypted for the target's only recipient, and for others too. */
-export async function hasExtraRecipients(target: BackupTarget, file: BackupFile): Promise<boolean> {
-  const { key } = target;
-  if (key?.recipients.length !== 1) return false;
-  const onlyFirst = target.with({ key: { ...key, identities: key.identities.slice(0, 1) } });
-  const header = await readHeader(onlyFirst, file);
-  return header?.keyError === null && (header.recipients?.count ?? 0) > 1;
-}
-
 export const isForOtherKeys = async (target: BackupTarget, file: BackupFile): Promise<boolean> =>
   (await readHeader(target, file))?.keyError != null;
 

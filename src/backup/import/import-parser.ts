@@ -15,7 +15,7 @@
  * The parser therefore decodes only inside etcd's response object, or if the user names the format.
  */
 import { toBinaryString } from "../../base/bytes.ts";
-import { isUint48 } from "../../base/ids.ts";
+import { isUint48, noStore, type StoreId } from "../../base/ids.ts";
 import {
   bytesFromJson,
   decodeBase64,
@@ -41,15 +41,20 @@ export type ImportRecord =
   (ExportLine & { readonly isSkipped?: true }) | { readonly kind: "response" };
 
 /** Record counts for the checks and warnings about an import as a whole. */
-export type ImportRemarks = Record<"etcd" | "withoutValue" | "flags", number>;
+export type ImportRemarks = Record<"etcd" | "withoutValue", number>;
 
 /** Matches the names under which other systems export a key's expiry. */
 const expiryField = /^(p?ttl|p?expir|exp$|time_?to_?live|max_?age)/i;
 
+/** The fields of a key in the exports of all releases. */
+const exportedFields = ["key", "value", "revision", "rev", "lease", "ttlMs", "expiresAt"];
+
 export class ImportParser {
-  readonly remarks: ImportRemarks = { etcd: 0, withoutValue: 0, flags: 0 };
+  readonly remarks: ImportRemarks = { etcd: 0, withoutValue: 0 };
   /** The highest revision of the source store that any record has mentioned so far. */
   knownRevision = 0;
+  /** See `SavedStore.store`. */
+  store: StoreId | null = null;
   /** The number of keys that were skipped because of their lease. */
   skippedKeys = 0;
   /** Whether etcd's latest response says that it has more keys than it contains. */
@@ -57,7 +62,7 @@ export class ImportParser {
   readonly #skipsLeased: boolean;
   /** The format that the user has named, or that the first line of an export has declared. */
   #format: ImportFormat | undefined;
-  /** The Consul partition and namespace of the first key. */
+  /** The database, namespace and partition of the first key. */
   #namespace: string | undefined;
 
   constructor(format?: ImportFormat, { skipsLeased = false } = {}) {
@@ -83,9 +88,12 @@ export class ImportParser {
     const parsed = parsers[format ?? "rusty-boat"](fields, text);
     if (parsed.kind === "first") {
       this.#format = "rusty-boat";
+      this.store = parsed.store ?? noStore;
       this.#noteRevision(parsed.revision);
     }
     if (parsed.kind !== "key") return parsed;
+    // An export that has been edited has no first line, and thus no store ID.
+    if (this.store === null || this.store === noStore) this.#noteExportedKey(fields);
     if (format === "etcd") this.#noteRevision(fields["mod_revision"] ?? fields["modRevision"]);
     const isLeased = isSet(fields["lease"]) || isSet(fields["Session"]);
     // In an export, `expiresAt` marks a key that has a TTL and no holder.
@@ -98,23 +106,33 @@ export class ImportParser {
       this.remarks.withoutValue += Number(fields["value"] === undefined);
     }
     const lostExpiry = parsed.lease === undefined ? findLostExpiry(fields, isLeased) : null;
-    return lostExpiry ?? (format === "consul" ? this.#checkConsulKey(fields) : null) ?? parsed;
+    const lostFlags = format === "consul" ? findLostFlags(fields) : null;
+    return lostExpiry ?? lostFlags ?? this.#checkNamespace(fields, format) ?? parsed;
   }
 
-  #checkConsulKey(fields: JsonFields): ExportLine | null {
-    this.remarks.flags += Number(isSet(fields["flags"] ?? fields["Flags"]));
+  /** Rejects a record from a second keyspace, such as another database of Redis. */
+  #checkNamespace(fields: JsonFields, format: ImportFormat | undefined): ExportLine | null {
+    // Outside Consul, as in Kafka, a partition holds a share of one keyspace.
+    const isConsul = format === "consul" || "flags" in fields;
     const namespace = [
-      fields["partition"] ?? fields["Partition"],
+      fields["db"] ?? fields["database"],
       fields["namespace"] ?? fields["Namespace"],
+      isConsul ? (fields["partition"] ?? fields["Partition"]) : undefined,
     ]
       .map((name) => (isSet(name) ? scalarText(name) : "default"))
       .join("/");
     this.#namespace ??= namespace;
     if (namespace === this.#namespace) return null;
     return malformed(
-      "belongs to a second Consul namespace or partition, whose keys could replace those of the first",
-      "give the keys of each namespace a prefix of their own, and remove the namespace and partition fields",
+      "belongs to a second database, namespace or partition, whose keys could replace those of the first",
+      'give the keys of each one a prefix of their own, and remove the field that names it, such as "db" or "namespace"',
     );
+  }
+
+  #noteExportedKey(fields: JsonFields): void {
+    if (!isUint48(fields["revision"]) || !hasOnly(fields, exportedFields)) return;
+    this.store = noStore;
+    this.#noteRevision(fields["revision"]);
   }
 
   #noteRevision(field: unknown): void {
@@ -143,6 +161,14 @@ function findLostExpiry(fields: JsonFields, isLeased: boolean): ExportLine | nul
     "to import the key as a permanent one, remove the field",
   );
 }
+
+const findLostFlags = (fields: JsonFields): ExportLine | null =>
+  isSet(fields["flags"] ?? fields["Flags"])
+    ? malformed(
+        "has Consul flags, which the store cannot keep",
+        "to import the keys without their flags, remove them: jq 'map(del(.flags, .Flags))' FILE",
+      )
+    : null;
 
 /**
  * Converts a scalar to a string. Objects and arrays become "", because `String()` can throw on an

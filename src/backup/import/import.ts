@@ -98,7 +98,7 @@ export class Import implements Disposable {
     try {
       await this.#checkStore(destination, options);
       for await (const { puts, ...batch } of this.#readAgain(options)) {
-        await writer.jumpOver(parser.knownRevision);
+        await writer.jumpOver({ store: parser.store, lastRevision: parser.knownRevision });
         hasSentKeys ||= puts.length > 0;
         const changes = renames ? puts.map((put) => ({ ...put, key: renamedKey(put.key) })) : puts;
         await writer.write(changes, batch);
@@ -122,10 +122,9 @@ export class Import implements Disposable {
         effect: "the keys written so far remain; writing a key again changes only its revision",
       });
     }
-    const { etcd, flags } = parser.remarks;
+    const { etcd } = parser.remarks;
     const warnings = [
       ...(etcd > 0 ? ["etcd revisions and versions are not imported; the keys get new ones"] : []),
-      ...(flags > 0 ? [`Consul flags are not imported: ${pluralize(flags, "key")} had flags`] : []),
       ...writer.warnings,
       ...(renames ? [reserved.warning] : []),
     ];

@@ -4,6 +4,8 @@ import { explainInvalid } from "../../client/failure.ts";
 import { putOperation } from "../../operations/command.ts";
 import { isPlausibleRevision } from "../../operations/revision-jump.ts";
 import { validateOperation } from "../../operations/validation.ts";
+import { loneSnapshotAdvice } from "../../storage/file-names.ts";
+import { isSnapshotStart } from "../../storage/snapshot.ts";
 import { Batches, type KeyChange } from "../batches.ts";
 import { ExportChecksum, exportVersion } from "../export-format.ts";
 import { isQueueKey } from "../job-keys.ts";
@@ -84,7 +86,7 @@ export type ImportBatch = {
 /** An etcd snapshot is a bbolt database, which has this number after its first page header. */
 const boltMagic = { offset: 16, bytes: [0xed, 0xda, 0x0c, 0xed] } as const;
 
-async function* rejectEtcdSnapshot(input: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+async function* rejectSnapshot(input: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   let head: Uint8Array | null = emptyBytes;
   for await (const chunk of input) {
     if (head === null) {
@@ -104,6 +106,13 @@ async function* rejectEtcdSnapshot(input: AsyncIterable<Uint8Array>): AsyncGener
           'run `etcdctl get "" --from-key -w json > etcd.json`, and import that file with --skip-leased',
           "if etcd is no longer running, first start one from the snapshot: `etcdutl snapshot restore FILE`",
         ],
+      });
+    if (isSnapshotStart(start))
+      throw invalidFileError({
+        code: "bad-line",
+        message: "the input is a node's snapshot",
+        reason: "`import` reads the output of `export`, not a node's files",
+        suggestions: [loneSnapshotAdvice],
       });
     if (head === null) yield start;
   }
@@ -134,7 +143,7 @@ export async function* readBatches(
   let leadMs = 0;
   let lastLine: "optional" | "expected" | "seen" = "optional";
   let isEmpty = true;
-  for await (const record of readRecords(decode(rejectEtcdSnapshot(input)), records)) {
+  for await (const record of readRecords(decode(rejectSnapshot(input)), records)) {
     const parsed = parser.parse(record);
     if (lastLine === "seen")
       throw invalidRecordError(record, "follows the last line of the export");

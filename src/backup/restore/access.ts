@@ -12,6 +12,7 @@ import { formatKeyId } from "../../protocol/encryption.ts";
 import type { Destination } from "../destination.ts";
 import {
   AccessReader,
+  hasAccessRules,
   mapInGroups,
   missingAccessWarning,
   type SavedAccess,
@@ -34,9 +35,6 @@ export type AccessSummary = Readonly<Record<"users" | "roles" | "namedKeys", num
   readonly isAuthEnabled: boolean;
 };
 
-const isEmpty = ({ roles, users, keys }: SavedAccess): boolean =>
-  roles.length + users.length + keys.length === 0;
-
 /**
  * Plans the changes to users, roles and named keys, without writing anything.
  *
@@ -56,7 +54,7 @@ export async function planAccess(
   });
   const missing = missingAccessWarning(saved);
   if (saved === null) return relation === "own" ? nothing() : nothing(missing!);
-  if (saved.isComplete && isEmpty(saved) && relation !== "blank") return nothing();
+  if (saved.isComplete && !hasAccessRules(saved) && relation !== "blank") return nothing();
   const current = await new AccessReader((operation) => destination.send(operation)).read();
   const isOpened = saved.isAuthEnabled && !current.isAuthEnabled;
   const leaveUnchanged = (reason: string, ...warnings: readonly string[]): AccessPlan => {
@@ -74,10 +72,10 @@ export async function planAccess(
     );
   const lost = `${formatAccess(summaryOf(saved))} in the backup were not restored`;
   if (!current.isComplete) {
-    if (!withoutAuth && !isEmpty(saved)) throw notRestorableError();
+    if (!withoutAuth && hasAccessRules(saved)) throw notRestorableError();
     return nothing(`${lost}: this requires an operator key`);
   }
-  if (relation === "other" && !isEmpty(current))
+  if (relation === "other" && hasAccessRules(current))
     return leaveUnchanged(
       "the cluster keeps its own users and named keys",
       `${lost}, because the cluster has its own`,
@@ -87,7 +85,7 @@ export async function planAccess(
   const secrets = (await destination.source.statuses()).flatMap((status) => status.secrets);
   return planChanges(saved, current, {
     secrets,
-    relation: isEmpty(current) ? "blank" : relation,
+    relation: hasAccessRules(current) ? relation : "blank",
   });
 }
 
@@ -229,7 +227,7 @@ function planChanges(
     warnings: remarks.flatMap(([items, text]) =>
       items.length === 0 ? [] : `${text}: ${formatNames(items)}`,
     ),
-    restored: isEmpty(saved) ? null : summaryOf(saved),
+    restored: hasAccessRules(saved) ? summaryOf(saved) : null,
   };
 }
 

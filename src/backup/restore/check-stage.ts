@@ -25,7 +25,7 @@ export async function checkRestore(inputs: Inputs): Promise<Plan> {
   const { earlier, resumed } = await checkMark(inputs);
   const relation = earlier?.relation ?? (await relationOf(inputs));
   const access = isWhole(inputs)
-    ? await planAccess(destination, await loadAccess(target), { relation, withoutAuth })
+    ? await planAccess(destination, await loadAccess(target, options), { relation, withoutAuth })
     : null;
   if (access === null && relation !== "own" && !withoutAuth) await checkAuth(inputs);
   const statuses = await destination.source.statuses();
@@ -99,7 +99,7 @@ async function relationOf({ destination, loaded, store }: Inputs): Promise<Relat
 /** Throws if some of another store's keys would lose the protection of etcd's authentication. */
 async function checkAuth({ options, destination }: Inputs): Promise<void> {
   // Restoring a prefix is the way to get at the keys if the access file cannot be read.
-  const saved = await loadAccess(options.target).catch((error: unknown) => {
+  const saved = await loadAccess(options.target, options).catch((error: unknown) => {
     if (isUnreadable(error)) return null;
     throw error;
   });

@@ -40,6 +40,8 @@ export type RestoreOptions = DestinationOptions & {
   readonly skipsExistingQueues?: boolean | undefined;
   /** Write the keys even if etcd's authentication or the access rules do not come back with them. */
   readonly withoutAuth?: boolean | undefined;
+  /** Use unencrypted files even though the target has a key. */
+  readonly acceptsUnencrypted?: boolean | undefined;
   /** Restore all keys even if the store is not empty or another restore is unfinished. */
   readonly overwrites?: boolean | undefined;
   /** If set, nothing is written, and each difference is passed to this callback instead. */

@@ -28,6 +28,24 @@ export const notEmptyError = ({ target, choiceFlags }: RestoreOptions): Operator
     effect: "nothing was written",
   });
 
+export function gapError({ copy: { revision }, lastRevision }: Loaded): OperatorError {
+  const purpose = "to restore the last state before the gap";
+  return new OperatorError({
+    code: "not-in-backup",
+    message: "cannot restore the latest state",
+    reason: `the backup ends at revision ${lastRevision}, but is missing changes after revision ${revision}`,
+    suggestions: [
+      "if the backup is still running, wait for its next full copy",
+      {
+        commandLine: `${purpose}, pass --at ${revision}`,
+        embedded: `${purpose}, open the folder without \`backup\` and \`restoreIfEmpty\`, and run \`rusty-boat cluster restore TARGET --at ${revision}\` while it is open`,
+      },
+    ],
+    exitCode: exitCodes.negative,
+    effect: "nothing was written",
+  });
+}
+
 export const unknownPrefixError = ({ copy }: Loaded, prefix: string): OperatorError =>
   new OperatorError({
     code: "not-in-backup",

@@ -1,13 +1,15 @@
 /** The first stage of a restore, which reads the state of the store and loads the backup. */
+import type { OperatorError } from "../../base/error.ts";
 import { joinPages } from "../../connection/pages.ts";
 import { isCacheKey } from "../../operations/cache-keys.ts";
 import { listAllKeys } from "../../operations/command.ts";
 import type { StoreIdentity } from "../../operations/identity.ts";
+import { untrustedFileError } from "../encryption/errors.ts";
 import type { KeyCopy } from "../key-copy.ts";
 import { type Loaded, loadBackup, type Selection } from "../load.ts";
 import { ReservedKeys, renamedKey } from "../reserved-keys.ts";
-import type { RestoreContext, StoreState } from "./context.ts";
-import { notEmptyError, otherRestoreError } from "./errors.ts";
+import type { RestoreContext, RestoreOptions, StoreState } from "./context.ts";
+import { gapError, notEmptyError, otherRestoreError } from "./errors.ts";
 import { markOf, momentText } from "./marks.ts";
 
 /** Throws if the store is in a state that rules out the restore. */
@@ -50,8 +52,20 @@ export async function readBackup(
       onProgress?.({ stage: "read", bytes, totalBytes });
     },
   });
+  const refusal = findRefusal(options, loaded);
+  if (refusal !== null) {
+    loaded.copy[Symbol.dispose]();
+    throw refusal;
+  }
   if (loaded.warning !== null) await warnings.add(loaded.warning);
   return loaded;
+}
+
+/** Returns an error if the loaded keys may be forged, or are older than the backup's latest changes. */
+function findRefusal(options: RestoreOptions, loaded: Loaded): OperatorError | null {
+  if (loaded.plainFile !== null && options.acceptsUnencrypted !== true)
+    return untrustedFileError(loaded.plainFile);
+  return loaded.endsAtGap ? gapError(loaded) : null;
 }
 
 /** Renames the saved keys whose prefix the store reserves, and returns the selection under its new name. */

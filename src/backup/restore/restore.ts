@@ -54,7 +54,7 @@ async function restoreFrom(inputs: Inputs): Promise<Restored> {
   const plan = await checkRestore(inputs);
   let { comparison } = plan;
   if (options.dryRun !== undefined) {
-    await comparison.writer.checkJump(loaded.lastRevision);
+    await comparison.writer.checkJump(loaded);
     await preview(comparison, options.dryRun);
     await warnings.add(...(comparison.live?.warnings ?? []), ...comparison.writer.expiry.warnings);
   } else {

@@ -23,13 +23,13 @@ export async function writeRestore({ comparison, quota, whole }: Plan): Promise<
   const { options, destination, warnings, loaded } = basis;
   if (whole !== null) await beginRestore(basis, whole.mark, whole.access.relation);
   // If this is refused, the restore has not begun.
-  else await writer.jumpOver(loaded.lastRevision);
+  else await writer.jumpOver(loaded);
   try {
     if (quota.largerQuotaBytes !== null) await awaitQuota(destination, quota.largerQuotaBytes);
     // Access rules are written first, so that no restored key is ever readable without
     // authentication.
     if (whole !== null) await writeAccess(destination, whole.access);
-    await writer.jumpOver(loaded.lastRevision);
+    await writer.jumpOver(loaded);
     if (whole !== null) await emptyCaches(destination);
     await writeKeys(comparison);
     // An application can have created a queue since the preview.

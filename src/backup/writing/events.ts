@@ -39,12 +39,6 @@ export type BackupEvent =
       readonly recipients: readonly string[];
       readonly unencryptedFiles: number;
     }
-  /** The target's newest full copy is encrypted for `countBefore` keys, and this backup for fewer. */
-  | {
-      readonly kind: "fewer-recipients";
-      readonly recipientCount: number;
-      readonly countBefore: number;
-    }
   /** Another process has added a full copy that is not encrypted for this backup's recipients. */
   | { readonly kind: "foreign-copy"; readonly path: string }
   /** A cluster that is not being backed up responds at a node's address. */
@@ -75,15 +69,9 @@ const recoveries: Record<Work, string> = {
 export const isWarning = (event: BackupEvent): boolean =>
   event.kind === "new-recipients"
     ? event.unencryptedFiles > 0
-    : [
-        "access-unreadable",
-        "fewer-recipients",
-        "foreign-copy",
-        "other-cluster",
-        "gap",
-        "lost",
-        "failed",
-      ].includes(event.kind);
+    : ["access-unreadable", "foreign-copy", "other-cluster", "gap", "lost", "failed"].includes(
+        event.kind,
+      );
 
 const counted = (count: number, noun: string): string =>
   `${count} ${noun}${count === 1 ? "" : "s"}`;
@@ -115,8 +103,6 @@ export function formatEvent(event: BackupEvent): string {
       if (event.unencryptedFiles === 0) return change;
       return `${change}; the target still has ${counted(event.unencryptedFiles, "unencrypted file")}, which you can delete afterwards or leave to --keep`;
     }
-    case "fewer-recipients":
-      return `the target's newest copy is encrypted for ${event.countBefore} keys, but this backup only for ${event.recipientCount}, so a recovery key may not restore the latest state; give every backup the same --backup-recipient`;
     case "foreign-copy":
       return `another process has written ${event.path} for other keys, so this backup will add a copy for its own; give every backup the same keys`;
     case "other-cluster":

@@ -1,9 +1,11 @@
 /**
  * Makes sure that every key for which a backup is encrypted (a recipient) can restore the latest
- * state. If the target's files have other recipients, the policy warns and asks for a full copy.
+ * state. If the target's files have more recipients, the backup stops. If they have other ones, the
+ * policy asks for a full copy.
  */
 import type { Revision } from "../../base/ids.ts";
 import type { BackupFile, Catalog } from "../catalog.ts";
+import { MissingRecipientError } from "../encryption/errors.ts";
 import { countOtherRecipients, hasOtherRecipients } from "../encryption/key-check.ts";
 import type { BackupTarget } from "../target.ts";
 import type { BackupEvent } from "./events.ts";
@@ -11,6 +13,8 @@ import type { BackupEvent } from "./events.ts";
 type BackupView = {
   /** Returns the files of the store that is being backed up. */
   readonly catalog: () => Catalog;
+  /** Returns the store's files of users and named keys. */
+  readonly access: () => readonly BackupFile[];
   /** Returns the files of the other stores on the target. */
   readonly others: () => readonly Catalog[];
   /** Returns the files of all stores, including the old full copies. */
@@ -18,6 +22,18 @@ type BackupView = {
   readonly fullIntervalMs: number;
   readonly report: (event: BackupEvent) => void;
 };
+
+/** Like `countOtherRecipients`, but throws if the file has more recipients than the target's key. */
+export async function checkRecipientCount(
+  target: BackupTarget,
+  file: BackupFile,
+): Promise<number | null> {
+  const saved = await countOtherRecipients(target, file);
+  const given = target.encryption.recipientCount;
+  if (saved !== null && saved > given)
+    throw new MissingRecipientError(target.pathOf(file.name), { saved, given });
+  return saved;
+}
 
 export class RecipientPolicy {
   readonly #backup: BackupView;
@@ -39,18 +55,15 @@ export class RecipientPolicy {
     this.#checkedCopy = backup.catalog().fulls.at(-1);
   }
 
-  /** Warns if a key that opens the target's newest copy will not open this backup's files. */
+  /** Throws if a key that opens the newest copy or access file would not open this backup's files. */
   async checkCount(target: BackupTarget): Promise<void> {
     // A store that has just been restored has no files yet, so it is compared with its parent.
     const ofOthers = this.#backup
       .others()
       .flatMap(({ fulls }) => fulls)
       .sort((a, b) => a.timeMs - b.timeMs);
-    const newest = this.#checkedCopy ?? ofOthers.at(-1);
-    const countBefore = (newest && (await countOtherRecipients(target, newest))) ?? 0;
-    const { recipientCount } = target.encryption;
-    if (countBefore > recipientCount)
-      this.#backup.report({ kind: "fewer-recipients", recipientCount, countBefore });
+    for (const file of [this.#checkedCopy ?? ofOthers.at(-1), this.#backup.access().at(-1)])
+      if (file !== undefined) await checkRecipientCount(target, file);
   }
 
   /**
@@ -64,7 +77,7 @@ export class RecipientPolicy {
     const before = this.#checkedCopy;
     const newest = this.#backup.catalog().fulls.at(-1);
     if (newest === undefined || newest.name === before?.name) return;
-    const count = await countOtherRecipients(target, newest);
+    const count = await checkRecipientCount(target, newest);
     this.#checkedCopy = newest;
     if (count === null) return;
     const isFewer = count < target.encryption.recipientCount;

@@ -10,6 +10,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { Backup, isClusterUnavailable } from "../../backup/backup.ts";
 import { Destination, type DestinationOptions } from "../../backup/destination.ts";
+import { MissingRecipientError } from "../../backup/encryption/errors.ts";
 import { type BackupKey, badKeyError, findBackupKey } from "../../backup/encryption/key-file.ts";
 import { encryptionFor, formatEncryption } from "../../backup/encryption/recipients.ts";
 import { checkS3Settings } from "../../backup/s3/check-settings.ts";
@@ -409,7 +410,7 @@ export class NodeBackup {
       if (!this.#hasNodeFailed && !abandoned.aborted) {
         const writing = new AbortController();
         await this.#unlessAbandoned(this.#catchUp(writing, running), writing).catch((error) =>
-          this.#log("error", `it may be missing the latest writes: ${errorMessage(error)}`),
+          this.#log("error", `it may be missing the latest writes: ${withAdvice(error)}`),
         );
       }
       if (abandoned.aborted) await this.#reportUnsaved();
@@ -481,7 +482,10 @@ export class NodeBackup {
   }
 }
 
-const withAdvice = (error: unknown): string =>
-  error instanceof OtherStoreError
-    ? `${error.message}; use another target, or open an empty folder with \`restoreIfEmpty\``
-    : errorMessage(error);
+function withAdvice(error: unknown): string {
+  if (error instanceof OtherStoreError)
+    return `${error.message}; use another target, or open an empty folder with \`restoreIfEmpty\``;
+  if (error instanceof MissingRecipientError)
+    return `${error.message}; pass the same \`backupRecipients\` everywhere, or use another target to remove a recipient`;
+  return errorMessage(error);
+}

@@ -4,7 +4,7 @@ import { ExportLines } from "../../backup/export-format.ts";
 import { BackupSource, CompactedError } from "../../backup/source.ts";
 import { encodeUtf8 } from "../../base/bytes.ts";
 import { formatDuration } from "../../base/duration.ts";
-import { noRevision } from "../../base/ids.ts";
+import { noRevision, noStore } from "../../base/ids.ts";
 import type { NodeStatus } from "../../client/status/node-status.ts";
 import { type FeedMessage, statusOf } from "../../diagnostics/reports/cluster-activity.ts";
 import { clusterSpace } from "../../diagnostics/reports/cluster-space.ts";
@@ -153,6 +153,7 @@ async function sendExport(
   });
   const cluster = store.header().clusterId;
   const leadMs = await source.leadMs();
+  const storeId = (await source.read({ kind: "identity" }))?.identity.id ?? noStore;
   const hasAuth = await source.hasEtcdAuth().catch((error: unknown) => {
     if (error instanceof DeniedError) return false;
     throw error;
@@ -178,6 +179,7 @@ async function sendExport(
       const head = {
         prefix: "",
         revision: copy.revision,
+        store: storeId,
         cluster: copy.ttls.size > 0 ? cluster : null,
         hasAuth,
         leadMs,

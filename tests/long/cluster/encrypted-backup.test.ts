@@ -3,7 +3,7 @@
  * the `age` program, and the executables and libraries of earlier releases.
  */
 import { afterAll, beforeAll, expect, onTestFinished, test } from "bun:test";
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import { open } from "../../../src/embedded.ts";
 import { freePorts } from "../../support/harness/ports.ts";
@@ -158,14 +158,19 @@ test("the key can come from a variable, and every output says how the backup is 
   expect(metrics).not.toContain("age1");
 
   await run("client put extra 1", source);
-  expect(await stdoutOf("cluster backup variable")).toMatch(
-    /^\S+ {2}the backup is encrypted for 1 key\n\S+ {2}warning: .* only for 1,/,
+  const before = contentsOf("variable");
+  const fewer = await withKey("cluster backup variable").result;
+  expect([fewer.exit, fewer.stderr]).toEqual([2, expect.stringContaining("only for 1")]);
+  expect(contentsOf("variable")).toEqual(before);
+  const third = await run("cluster backup-key third");
+  expect(await stdoutOf(`cluster backup variable --backup-recipient ${third}`)).toMatch(
+    /^\S+ {2}the backup is encrypted for 2 keys\n/,
   );
   const refused = await withKey("cluster restore variable --verify --backup-key-file second")
     .result;
   expect([refused.exit, refused.stdout]).toEqual([
     2,
-    expect.stringMatching(/^cannot restore the latest state\ncan restore revision \d+ \(\S+\)$/m),
+    expect.stringMatching(/^cannot restore the latest state$/m),
   ]);
   await run("client del extra", source);
 
@@ -185,7 +190,7 @@ test.skipIf(lacksProgram("age"))(
   },
 );
 
-test("`open` takes the key from `backupKey` or the variable, and a recovery key restores past a copy for the main key", async () => {
+test("`open` takes the key from `backupKey` or the variable, and does not drop a recovery key", async () => {
   const recipient = await run("cluster backup-key spare");
   const [main, spare] = ["key", "spare"].map((name) => readFileSync(join(folder, name), "utf8"));
   const lines = [];
@@ -209,10 +214,7 @@ test("`open` takes the key from `backupKey` or the variable, and a recovery key 
     expect(await boat.metrics()).toContain("rusty_boat_backup_recipients 2");
   }
   await (await open({ ...options, data, backupKey: main })).dispose();
-  expect(lines.join()).toMatch(/only for 1,.*`backupRecipients`/);
-  // Without the access file, only the newest copy stands between the recovery key and the data.
-  for (const name of readdirSync(options.backup))
-    if (name.endsWith(".access.age")) rmSync(join(options.backup, name));
+  expect(lines.join()).toMatch(/only for 1 .*`backupRecipients`/);
   await expect(open({ ...options, data, backupKey: "" })).rejects.toMatchObject({
     code: "backup-key-invalid",
   });
@@ -289,4 +291,34 @@ test("in a shared folder, an encrypted backup is not left to a process without t
     60_000,
   );
   expect(error).toContain("is encrypted");
+});
+
+test("`restoreIfEmpty` with a key refuses an unencrypted backup, and its advice restores it", async () => {
+  const backup = join(folder, "before-the-key");
+  const base = { timeoutMs: 60_000, log() {} };
+  {
+    await using old = await open({ ...base, data: join(folder, "plain-data"), backup });
+    await old.put("color", "red");
+  }
+  const data = join(folder, "keyed-data");
+  const options = {
+    ...base,
+    data,
+    backup,
+    restoreIfEmpty: true,
+    backupKeyFile: join(folder, "key"),
+  };
+  await expect(open(options)).rejects.toMatchObject({
+    code: "backup-not-encrypted",
+    message: expect.stringContaining("--accept-unencrypted"),
+  });
+  {
+    await using _ = await open({ ...base, data });
+    await run(
+      `cluster restore ${backup} --backup-key-file key --accept-unencrypted --data ${data}`,
+    );
+  }
+  await (await open(options)).dispose();
+  await using restored = await open({ ...options, data: join(folder, "keyed-again") });
+  expect((await restored.get("color")).text()).toBe("red");
 });

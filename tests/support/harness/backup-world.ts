@@ -155,7 +155,8 @@ export async function createWorld(files = new Map<string, Uint8Array>()) {
     const { warning, ...loaded } = await loadBackup(from, { moment, prefix: "" });
     using copy = loaded.copy;
     const keys = [...copy.pages()].flat().map(({ key, value }) => `${key}=${decodeUtf8(value!)}`);
-    return `${keys.join(" ")}${warning === null ? "" : " (warning)"}`;
+    const trust = loaded.plainFile === null ? "" : " (unencrypted)";
+    return `${keys.join(" ")}${warning === null ? "" : " (warning)"}${trust}`;
   }
   const names = (kind: string): string[] =>
     [...files.keys()].filter((name) => name.endsWith(kind)).sort();

@@ -8,6 +8,8 @@ import { clusterError } from "../../support/harness/backup-world.ts";
 import { settle, track } from "../../support/harness/stubs.ts";
 import { change, destinationOf, from, saved } from "./fake-destination.ts";
 
+const foreign = (lastRevision) => ({ store: null, lastRevision });
+
 test("a batch is limited to 256 KiB unless it contains a single key", () => {
   const batches = new Batches(3);
   const sizes = [300_000, 256 * 1024 - 3, 1, 0, 0, 0, 0];
@@ -18,11 +20,11 @@ test("a batch is limited to 256 KiB unless it contains a single key", () => {
 test("the revision jumps once, and jumps again only if the input reaches the new revision", async () => {
   const destination = destinationOf();
   const writer = new BatchWriter(destination, { onlyAdds: true });
-  await writer.jumpOver(0);
+  await writer.jumpOver(foreign(0));
   const [{ revision }] = destination.sent;
-  await writer.jumpOver(revision - 1);
+  await writer.jumpOver(foreign(revision - 1));
   expect(destination.sent).toHaveLength(1);
-  await writer.jumpOver(revision);
+  await writer.jumpOver(foreign(revision));
   expect([destination.sent.length, writer.warnings]).toEqual([2, []]);
 });
 
@@ -31,11 +33,15 @@ test("a credential that may not raise the revision is refused if the store is be
   const destination = failing("not-permitted");
   const current = await destination.source.currentRevision();
   const writer = new BatchWriter(destination);
-  await writer.jumpOver(current);
-  await writer.jumpOver(1);
+  await writer.jumpOver(foreign(current));
+  await writer.jumpOver(foreign(1));
   expect([destination.sent.length, writer.warnings]).toEqual([1, []]);
-  await expect(writer.jumpOver(current + 1)).rejects.toThrow("would lower the fencing tokens");
-  await expect(new BatchWriter(failing("no-leader")).jumpOver(1)).rejects.toThrow("no-leader");
+  await expect(writer.jumpOver(foreign(current + 1))).rejects.toThrow(
+    "would lower the fencing tokens",
+  );
+  await expect(new BatchWriter(failing("no-leader")).jumpOver(foreign(1))).rejects.toThrow(
+    "no-leader",
+  );
 });
 
 test("up to four batches are in flight, and batches after a failed one are not counted as done", async () => {

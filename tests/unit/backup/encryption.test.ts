@@ -14,8 +14,10 @@ import {
   readBackupKey,
 } from "../../../src/backup/encryption/key-file.ts";
 import { loadAccess, loadBackup, verifyBackup } from "../../../src/backup/load.ts";
+import { AccessReader } from "../../../src/backup/saved-access.ts";
 import { catalogsOf, chooseCatalog } from "../../../src/backup/stores.ts";
 import { BackupTarget } from "../../../src/backup/target.ts";
+import { RecipientPolicy } from "../../../src/backup/writing/recipient-policy.ts";
 import { backupLimits, StoreBackup } from "../../../src/backup/writing/store-backup.ts";
 import { listAllKeys } from "../../../src/operations/command.ts";
 import { atRevision, closeWorlds, createWorld, until } from "../../support/harness/backup-world.ts";
@@ -252,6 +254,12 @@ async function keyedWorld() {
     ...world,
     keyed,
     run: (step, key, options = {}) => world.create(options, keyed(key)).backup[step](),
+    /** Adds a full copy as release 0.13.0 does, which accepts fewer recipients. */
+    async copyAsOldRelease(key) {
+      using _count = spyOn(RecipientPolicy.prototype, "checkCount").mockResolvedValue();
+      using _access = spyOn(StoreBackup.prototype, "saveAccess").mockResolvedValue();
+      await world.create({}, keyed(key)).backup.once();
+    },
     verify: (key) => verifyBackup(keyed(key), {}),
     restore: (key, moment = undefined) => world.load(moment, keyed(key)),
   };
@@ -324,7 +332,7 @@ test("an unencrypted backup continues with a key, and its files are kept until t
   );
   expect([names(".access").length, names(".access.age").length]).toEqual([0, 1]);
   expect(await restore(a)).toBe("k=2");
-  expect(await restore(a, atRevision(first))).toBe("k=1 (warning)");
+  expect(await restore(a, atRevision(first))).toBe("k=1 (unencrypted)");
   expect(await verifyBackup(keyed(a), {})).toMatchObject({
     encryption: { encrypted: true },
     warnings: [expect.stringContaining("still has 1 unencrypted file")],
@@ -380,14 +388,12 @@ for (const [kind, between] of [
 }
 
 test("a recovery key restores the latest state past a copy that it cannot read", async () => {
-  const { put, run, restore, verify, keyed, events } = await keyedWorld();
+  const { put, run, copyAsOldRelease, restore, verify, keyed } = await keyedWorld();
   await put("k", "1");
   await run("once", aWithRecovery);
   await put("k", "2");
   await run("catchUp", aWithRecovery);
-  expect(events).not.toContain("fewer-recipients");
-  await run("once", a);
-  expect(events).toContain("fewer-recipients");
+  await copyAsOldRelease(a);
   const { copy, warning, encryption } = await loadBackup(keyed(b), {
     moment: { kind: "latest" },
     prefix: "",
@@ -408,11 +414,11 @@ test("a recovery key restores the latest state past a copy that it cannot read",
 });
 
 test("a recovery key never restores an older state instead of one that it cannot read", async () => {
-  const { put, run, restore, verify, keyed } = await keyedWorld();
+  const { put, run, copyAsOldRelease, restore, verify, keyed } = await keyedWorld();
   const first = await put("k", "1");
   await run("once", aWithRecovery);
   await put("k", "2");
-  await run("once", a);
+  await copyAsOldRelease(a);
   expect(await codeOf(restore(b))).toBe("backup-key-wrong");
   expect(await codeOf(checkKey(keyed(b), await keyed(b).stores()))).toBe("backup-key-wrong");
   expect(await verify(b)).toMatchObject({
@@ -425,10 +431,70 @@ test("a recovery key never restores an older state instead of one that it cannot
   expect(await restore(b, atRevision(first))).toBe("k=1");
 });
 
-test("a continuous backup drops a recipient from the access file, which then blocks that key until it is moved away", async () => {
+test("a backup with fewer recipients writes and deletes nothing, until it has them or a new target", async () => {
+  const { put, run, restore, files } = await keyedWorld();
+  await run("once", aWithRecovery);
+  await put("k", "1");
+  await run("once", aWithRecovery);
+  await put("k", "2");
+  const before = new Map(files);
+  for (const step of ["once", "catchUp", "follow"])
+    expect([step, await codeOf(run(step, a, { keepMs: 0 }))]).toEqual([step, "backup-key-missing"]);
+  expect(files).toEqual(before);
+  await run("once", aWithRecovery);
+  expect(await restore(b)).toBe("k=2");
+  files.clear();
+  await run("once", a);
+});
+
+test("a recipient that only the access file still has is not dropped", async () => {
+  const { run, copyAsOldRelease } = await keyedWorld();
+  await run("once", aWithRecovery);
+  await copyAsOldRelease(a);
+  expect(await codeOf(run("once", a))).toBe("backup-key-missing");
+});
+
+test("a running backup stops once another process adds a recipient", async () => {
+  const { follow, run, keyed } = await keyedWorld();
+  const { save, ended } = follow({}, keyed(a));
+  await save("k", "1");
+  await run("once", aWithRecovery);
+  expect((await ended).message).toContain("for 2 keys, but this backup only for 1");
+});
+
+test("a running backup does not replace an access file that has more recipients", async () => {
+  const { run, follow, keyed } = await keyedWorld();
+  const { save, ended } = follow({}, keyed(a));
+  await save("k", "1");
+  using _ = spyOn(StoreBackup.prototype, "writeFull").mockRejectedValue(new Error("killed"));
+  await failureOf(run("once", aWithRecovery));
+  expect((await ended).message).toContain(".access.age is encrypted for 2 keys");
+  expect(await loadAccess(keyed(b))).not.toBeNull();
+});
+
+test("a backup that may not read the saved users does not replace them", async () => {
+  const { run, keyed, files } = await keyedWorld();
+  const none = { isComplete: true, isAuthEnabled: false, roles: [], users: [], keys: [] };
+  const withRole = { ...none, roles: [{ name: "readers", permissions: [] }] };
+  const backUp = async (access, step = "once") => {
+    using _ = spyOn(AccessReader.prototype, "read").mockResolvedValue(access);
+    return await codeOf(run(step, a));
+  };
+  const hidden = { ...none, isComplete: false };
+  for (const access of [none, hidden, hidden, withRole])
+    expect(await backUp(access)).toBeUndefined();
+  const before = new Map(files);
+  for (const step of ["once", "catchUp", "follow"])
+    expect(await backUp(hidden, step)).toBe("not-permitted");
+  expect(files).toEqual(before);
+  expect(await loadAccess(keyed(a))).toEqual(withRole);
+});
+
+test("an access file for other keys blocks a recovery key until it is moved away", async () => {
   const { run, verify, keyed, files, names } = await keyedWorld();
   await run("once", aWithRecovery);
-  await run("catchUp", a);
+  const [name] = names(".access.age");
+  files.set(name, await bytesOf(encrypt(a, decrypt(a, [files.get(name)], { path: name }))));
   expect(await verify(b)).toMatchObject({
     problems: [{}],
     isAccessReadable: false,
@@ -443,24 +509,21 @@ const publicC = await createKeyFile(pathOf("c"), "today");
 const aWithC = await readBackupKey(pathOf("a"), [publicC]);
 
 test.each([
-  ["a new first key", bThenA, aWithC],
+  ["a new first key", await readBackupKey(fileWith(textOf("b") + textOf("a")), [publicC]), aWithC],
   ["another recipient", aWithRecovery, aWithC],
-])(
-  "a single copy for %s rewrites an access file that has more recipients",
-  async (_, key, before) => {
-    const { run, keyed } = await keyedWorld();
-    await run("once", before);
-    await run("once", key);
-    expect(await loadAccess(keyed(b))).not.toBeNull();
-  },
-);
+])("a single copy for %s rewrites the access file", async (_, key, before) => {
+  const { run, keyed } = await keyedWorld();
+  await run("once", before);
+  await run("once", key);
+  expect(await loadAccess(keyed(b))).not.toBeNull();
+});
 
 test("a running backup follows a copy for fewer keys with one of its own", async () => {
-  const { run, follow, restore, keyed, names, events, reports } = await keyedWorld();
+  const { copyAsOldRelease, follow, restore, keyed, names, events, reports } = await keyedWorld();
   const { save } = follow({}, keyed(aWithRecovery));
   await save("k", "1");
   expect(reports[0]).toEndWith("the backup is encrypted for 2 keys");
-  await run("once", a);
+  await copyAsOldRelease(a);
   await until("there is a third copy", () => names(".full.age").length >= 3);
   await save("k", "2");
   expect([await restore(b), names(".full.age").length]).toEqual(["k=2", 3]);
@@ -501,7 +564,7 @@ test("a copy for as many other keys is followed only when the backup's own copy 
 });
 
 test("a copy for fewer keys from a clock that is ahead is followed only once", async () => {
-  const { put, run, create, keyed } = await keyedWorld();
+  const { put, run, copyAsOldRelease, create, keyed } = await keyedWorld();
   await put("k", "1");
   await run("once", aWithRecovery);
   const target = keyed(aWithRecovery);
@@ -515,7 +578,7 @@ test("a copy for fewer keys from a clock that is ahead is followed only once", a
     unixMs: () => 1000,
   };
   using backup = await StoreBackup.open(context, target);
-  await run("once", a);
+  await copyAsOldRelease(a);
   await backup.list(target);
   expect(backup.isFullDue).toBe(true);
   await backup.writeFull(target);
@@ -524,7 +587,7 @@ test("a copy for fewer keys from a clock that is ahead is followed only once", a
 });
 
 test("a copy for fewer keys is followed again if the backup's own copy has an older revision", async () => {
-  const { put, run, create, keyed } = await keyedWorld();
+  const { put, run, copyAsOldRelease, create, keyed } = await keyedWorld();
   await put("k", "1");
   await run("once", aWithRecovery);
   const target = keyed(aWithRecovery);
@@ -541,7 +604,7 @@ test("a copy for fewer keys is followed again if the backup's own copy has an ol
   await put("k", "2");
   const lagging = await source.copy({ ...listAllKeys, includeValues: true });
   await put("k", "3");
-  await run("once", a);
+  await copyAsOldRelease(a);
   await backup.list(target);
   spyOn(source, "copy").mockResolvedValueOnce(lagging);
   await backup.writeFull(target);
@@ -554,8 +617,8 @@ test("a backup of a new store is compared with the newest copy of the other stor
   const { run, files } = await keyedWorld();
   await run("once", aWithRecovery);
   const other = await createWorld(files);
-  await other.create({}, other.target.with({ key: a })).backup.once();
-  expect(other.events).toContain("fewer-recipients");
+  const { backup } = other.create({}, other.target.with({ key: a }));
+  expect(await codeOf(backup.once())).toBe("backup-key-missing");
 });
 
 test("a post-quantum key beside a classic one causes a warning when writing, verifying and restoring", async () => {
@@ -608,15 +671,12 @@ for (const ending of [".full.age", ".changes.age"]) {
   test(`a short run takes a full copy if only the ${ending} file has other recipients`, async () => {
     const { put, run, names, files } = await keyedWorld();
     await put("k", "1");
-    await run("once", a);
+    await run("once", aWithRecovery);
     await put("k", "2");
-    await run("catchUp", a);
+    await run("catchUp", aWithRecovery);
     const [name] = names(ending);
-    files.set(
-      name,
-      await bytesOf(encrypt(aWithRecovery, decrypt(a, [files.get(name)], { path: name }))),
-    );
-    await run("catchUp", a);
+    files.set(name, await bytesOf(encrypt(aWithC, decrypt(a, [files.get(name)], { path: name }))));
+    await run("catchUp", aWithRecovery);
     expect(names(".full.age")).toHaveLength(2);
   });
 }
@@ -631,7 +691,7 @@ test("a new store does not add files for a different key", async () => {
 });
 
 for (const ending of [".changes.age", ".access.age"]) {
-  test(`a restore warns, and a verification fails, if a ${ending} file has been replaced with an unencrypted one`, async () => {
+  test(`a restore notices, and a verification fails, if a ${ending} file has been replaced with an unencrypted one`, async () => {
     const { put, run, restore, names, files, keyed } = await keyedWorld();
     await run("once", a);
     await put("k", "1");
@@ -639,7 +699,10 @@ for (const ending of [".changes.age", ".access.age"]) {
     const [name] = names(ending);
     files.set(name.slice(0, -4), await bytesOf(decrypt(a, [files.get(name)], { path: name })));
     files.delete(name);
-    expect(await restore(a)).toBe("k=1 (warning)");
+    expect(await restore(a)).toBe("k=1 (unencrypted)");
+    expect(await codeOf(loadAccess(keyed(a)))).toBe(
+      ending === ".access.age" ? "backup-not-encrypted" : undefined,
+    );
     expect(await verifyBackup(keyed(a), {})).toMatchObject({
       encryption: { encrypted: ending === ".access.age" },
       problems: [{ details: { code: "backup-not-encrypted" } }],

@@ -28,10 +28,6 @@ test.each([
     "following the changes from revision 5; the backup is not encrypted",
   ],
   [
-    { kind: "fewer-recipients", recipientCount: 1, countBefore: 2 },
-    expect.stringMatching(/^warning: .* for 2 keys, but this backup only for 1,/),
-  ],
-  [
     { kind: "foreign-copy", path: "b/4.full" },
     expect.stringMatching(/^warning: .* b\/4.full for other keys/),
   ],

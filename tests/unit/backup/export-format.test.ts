@@ -5,7 +5,7 @@ import { ExportChecksum, ExportLines, parseExportLine } from "../../../src/backu
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 
 const parse = (line) => parseExportLine(JSON.stringify(line));
-const head = { prefix: "p", revision: 4, cluster: null };
+const head = { prefix: "p", revision: 4, store: 0, cluster: null };
 
 test("the first line omits optional fields that have their default value", () => {
   const plain = { export: "rusty-boat", version: 1, prefix: "p", revision: 4 };

@@ -297,7 +297,11 @@ test("a target without a full copy is not a backup", async () => {
   const common = { code: "no-backup", message: "there is no backup in memory" };
   const empty = await refusal(load());
   expect(empty).toMatchObject({ ...common, reason: "it contains no backup files", exitCode: 1 });
-  expect(empty.suggestions).toEqual(["check the path", expect.stringContaining("client import")]);
+  expect(empty.suggestions).toEqual([
+    "check the path",
+    expect.stringContaining("client import"),
+    expect.stringContaining("cluster recover"),
+  ]);
   expect(await loadAccess(target)).toBeNull();
   changes(2, [3]);
   expect(await refusal(verifyBackup(target, {}))).toMatchObject({

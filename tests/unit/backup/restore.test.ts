@@ -57,11 +57,12 @@ async function restore(given = {}, options = {}) {
     seen.moment = moment;
     onProgress(1, 2);
     const fields = { cluster: 3, leadMs: 0, timeMs: 99, lastRevision: 10, warning: null };
-    return { copy, store, ...fields, ...given.loaded };
+    return { copy, store, plainFile: null, ...fields, ...given.loaded };
   });
   const access = { isAuthEnabled: false, isComplete: true, roles: [], users: [], keys: [] };
   using _access = spyOn(load, "loadAccess").mockResolvedValue(access);
   using _read = spyOn(AccessReader.prototype, "read").mockResolvedValue(access);
+  using _key = spyOn(BackupSource.prototype, "hasNamedKey").mockResolvedValue(false);
   using _space = spyOn(spaces, "clusterSpace").mockReturnValue(space);
   using _statuses = spyOn(BackupSource.prototype, "statuses").mockResolvedValue([{ level }]);
   using _id = spyOn(BackupSource.prototype, "clusterId").mockResolvedValue(given.cluster ?? 3);

@@ -83,8 +83,8 @@ async function open(files, { id = 7, keepMs = null, ...limits } = {}) {
     clock: { now },
     unixMs: now,
   };
-  const backup = await StoreBackup.open(context, target);
   stub(saved.AccessReader.prototype, "read", async () => access);
+  const backup = await StoreBackup.open(context, target);
   async function run(steps, change = {}) {
     Object.assign(state, change);
     for (const step of steps.split(" "))

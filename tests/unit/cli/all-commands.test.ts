@@ -179,9 +179,14 @@ test("a named key cannot lower fencing tokens, and the error's advice raises the
     (await run(`client export app/ --data=${folder.file("old")}`)).stdout,
   );
 
+  const exported = readFileSync(folder.file("export"), "utf8");
+  writeFileSync(folder.file("unnamed"), exported.replace(/,"store":"\w+"/, ""));
+  writeFileSync(folder.file("edited"), exported.split("\n").slice(1, -2).join("\n"));
+  writeFileSync(folder.file("foreign"), '{"db":0,"key":"app/x","value":"v"}');
+
   const lines = [
     `cluster restore ${folder.file("backups")} --prefix=app/`,
-    `client import ${folder.file("export")}`,
+    ...["export", "unnamed", "edited"].map((name) => `client import ${folder.file(name)}`),
   ];
   for (const [at, line] of lines.entries()) {
     const port = await freePorts();
@@ -199,8 +204,16 @@ test("a named key cannot lower fencing tokens, and the error's advice raises the
       (await run(`cluster key create app --write=app/ ${asOperator}`)).stdout,
       { mode: 0o600 },
     );
-    const write = (flags = "") =>
-      run(`${line} --nodes=${nodes} --secret-file=${keyFile} --timeout=60s${flags}`);
+    const asApplication = `--nodes=${nodes} --secret-file=${keyFile} --timeout=60s`;
+    const write = (flags = "") => run(`${line} ${asApplication}${flags}`);
+    expect((await write()).stderr).toContain("below the saved revision");
+    // The old store may have issued more tokens after it was saved.
+    while ((await boat.put("other", "v")).revision <= saved);
+    if (line.endsWith("export")) {
+      expect((await run(`client import ${folder.file("foreign")} ${asApplication}`)).exit).toBe(0);
+      writeFileSync(folder.file("own"), (await run(`client export app/ ${asApplication}`)).stdout);
+      expect((await run(`client import ${folder.file("own")} ${asApplication}`)).exit).toBe(0);
+    }
     if (line.startsWith("cluster restore")) {
       expect((await write(" --dry-run")).stderr).toContain("would lower the fencing tokens");
       expect((await run(`${line} ${asOperator} --dry-run`)).exit).toBe(0);

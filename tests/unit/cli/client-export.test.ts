@@ -63,7 +63,7 @@ describe("client export", () => {
     const { exit, stdout } = await client(["export"], { cluster });
     expect(exit).toBe(0);
     expect(stdout).toBe(
-      '{"export":"rusty-boat","version":1,"prefix":"","revision":4}\n' +
+      '{"export":"rusty-boat","version":1,"prefix":"","revision":4,"store":"000000000007"}\n' +
         '{"key":"a","value":"1","revision":3}\n' +
         '{"key":"b","value":"2","revision":2}\n' +
         '{"key":"bytes","value":{"b64":"/wA="},"revision":4}\n' +
@@ -230,7 +230,10 @@ describe("client import", () => {
   test("jumps past a revision that is far ahead of the clock only if the checksum is valid", async () => {
     const revision = 2 ** 48 - 2 ** 45;
     const exported = new ExportLines();
-    const sound = [exported.first({ prefix: "", revision, cluster: null }), exported.last()]
+    const sound = [
+      exported.first({ prefix: "", revision, store: 0, cluster: null }),
+      exported.last(),
+    ]
       .map((line) => JSON.stringify(line))
       .join("\n");
     for (const stdin of [sound, sound.replace(/"checksum":"\w+",/, "")]) {

@@ -101,20 +101,32 @@ describe("importing from etcd", () => {
 });
 
 describe("importing from Consul", () => {
-  test("values are decoded only with --format, with a warning about flags", async () => {
+  test("values are decoded only with --format", async () => {
     const records = [
       { key: "app/", flags: 0, value: "" },
-      { key: "app/name", flags: 42, value: "Ymx1ZQ==" },
+      { key: "app/name", flags: 0, value: "Ymx1ZQ==" },
       { key: "word", flags: "0", value: "Zm9v" },
     ];
     for (const text of layoutsOf(records)) {
       expect(await importText(text)).toEqual(rejected("--format consul"));
       expect(await importText(text, ["--format", "consul"])).toEqual({
         exit: 0,
-        stderr: "warning: Consul flags are not imported: 1 key had flags\n",
+        stderr: "",
         keys: { "app/": "", "app/name": "blue", word: "foo" },
       });
     }
+  });
+
+  test.each([
+    [{ key: "a", value: "Zm9v" }, "flags"],
+    [{ Key: "a", Value: "Zm9v" }, "Flags"],
+  ])("%j is rejected if it has %s, which would be lost", async (record, field) => {
+    const importAll = (...records: object[]) =>
+      importText(byLines(records), ["--format", "consul"]);
+    expect(await importAll(record, { ...record, [field]: 42 })).toEqual(
+      rejected("line 2 has Consul flags"),
+    );
+    expect((await importAll(record)).keys).toEqual({ a: "foo" });
   });
 
   test("a response from the HTTP API is decoded", async () => {
@@ -286,4 +298,30 @@ test("an etcd snapshot is recognized", async () => {
   const stdin = Buffer.from("00000000000000000400000000000000edda0ced0200000000100000", "hex");
   const { exit, stderr } = await client(["import", "-"], { stdin });
   expect([exit, stderr]).toEqual([2, expect.stringContaining("is an etcd snapshot")]);
+});
+
+test.each([
+  ["db", 0, 1],
+  ["db", undefined, 1],
+  ["database", "2", "3"],
+  ["namespace", "a", "b"],
+])(
+  "records whose %s is %p and %p are rejected before any is written",
+  async (field, first, second) => {
+    const importIn = (...names: unknown[]) =>
+      importText(byLines(names.map((name, at) => ({ [field]: name, key: `k${at}`, value: "v" }))));
+    expect(await importIn(first, first, second)).toEqual(
+      rejected("line 3 belongs to a second database"),
+    );
+    expect((await importIn(second, second)).keys).toEqual({ k0: "v", k1: "v" });
+  },
+);
+
+test("the partitions of one keyspace, and a key named like a snapshot's magic bytes, are imported", async () => {
+  const records = [0, 1].map((partition) => ({
+    key: `RUSTSNAP${partition}`,
+    value: "",
+    partition,
+  }));
+  expect((await importText(byLines(records))).keys).toEqual({ RUSTSNAP0: "", RUSTSNAP1: "" });
 });

@@ -193,14 +193,81 @@ describe("the recovered cluster", () => {
     expect(new Set(incarnations).size).toBe(3);
   });
 
-  test("uses the log selected by --from, even if another log is more up to date", async () => {
+  test("is refused for an outdated log, unless that log is in a folder of its own", async () => {
     const members = membersOf(upTo(4));
     using old = Folder.of(logOf(1, members).write([put("k", "v")]), logOf(2, members));
     using out = new Folder();
-    const { stdout } = await recover(old, "--from", "2", "--out", out.path, "--size", "1");
-    expect(stdout).toContain("warning: node1's log is more up to date");
+    const flags = ["--from", "2", "--out", out.path, "--size", "1"];
+    const { exit, stderr } = await recover(old, ...flags);
+    expect([exit, readdirSync(out.path)]).toEqual([2, []]);
+    expect(stderr).toContain(`cluster recover --data ${old.path} --from 1 --out `);
+    expect((await recover(old, "--from", "2", "--dry-run")).stdout).toMatch(/^next: .* --from 1 /m);
+
+    using own = Folder.of(logOf(2, members));
+    expect((await recover(own, ...flags)).exit).toBe(0);
     const { entries } = await openAsNode(out, 1, clusterFileOf(out).clusterId);
     expect(entries.slice(3, -4)).toMatchObject([{ index: 4, kind: "configuration" }]);
+  });
+
+  test.each([
+    [".", "rescued"],
+    ["rescued", "rescued-2"],
+  ])(
+    "is refused for the log in %p if the node has saved a newer one in %p",
+    async (older, newer) => {
+      using old = new Folder();
+      using out = new Folder();
+      const log = logOf(1, membersOf([1]));
+      for (const name of [older, newer]) {
+        const folder = old.file(name);
+        mkdirSync(folder, { recursive: true });
+        log
+          .write([put("k", name)])
+          .advanceCommit()
+          .copyTo(folder);
+        if (name !== ".") renameSync(`${folder}/node1.log`, `${folder}/node1.rescued`);
+      }
+      const recoverFrom = (name: string) =>
+        runArgv(rootCommand, [
+          "cluster",
+          "recover",
+          "--data",
+          old.file(name),
+          "--from=1",
+          "--out",
+          out.path,
+        ]);
+      const { exit, stderr } = await recoverFrom(older);
+      expect([exit, readdirSync(out.path)]).toEqual([2, []]);
+      expect(stderr).toContain(`--data ${old.file(newer)} --from 1`);
+      expect((await recoverFrom(newer)).exit).toBe(0);
+    },
+  );
+
+  test("can come from a renamed snapshot, as `recover`, `restore` and `import` advise", async () => {
+    using old = Folder.of(segmentedLog().snapshot());
+    using lone = new Folder();
+    using out = new Folder();
+    const file = lone.file("saved.snap");
+    renameSync(old.file(readdirSync(old.path).find((name) => name.endsWith(".snap"))!), file);
+    const names = new Set<string | undefined>();
+    for (const words of [
+      ["cluster", "recover", "--dry-run", "--data", file],
+      ["cluster", "recover", "--dry-run", "--data", lone.path],
+      ["cluster", "restore", file, "--verify"],
+      ["cluster", "restore", lone.path, "--verify"],
+      ["client", "import", file],
+    ]) {
+      const { stderr } = await runArgv(rootCommand, words);
+      expect(stderr).not.toMatch(/iconv|as the user|permissions/);
+      names.add(/folder as (\S+), and run `rusty-boat cluster recover/.exec(stderr)?.[1]);
+    }
+    const [name, ...others] = names;
+    expect(others).toEqual([]);
+    renameSync(file, lone.file(name!));
+    expect((await recover(lone, "--from", "1", "--out", out.path)).exit).toBe(0);
+    const { snapshot } = await openAsNode(out, 1, clusterFileOf(out).clusterId);
+    expect(snapshot?.content.keys.size).toBe(4);
   });
 
   test("uses higher revisions and lease IDs than the old cluster and than any earlier recovery", async () => {

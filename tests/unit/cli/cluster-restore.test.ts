@@ -2,7 +2,7 @@
  * Tests `cluster restore` into a store that clients are writing to or that has reached its quota.
  */
 import { afterAll, expect, spyOn, test } from "bun:test";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { backupFileName, encodeBackupFile } from "../../../src/backup/backup-file.ts";
@@ -14,6 +14,7 @@ import { usedBytes } from "../../../src/store/space/usage.ts";
 import { setQuota } from "../../../src/store/store.ts";
 import { keyVersion } from "../../support/harness/key-versions.ts";
 import { client, FakeCluster } from "./client-support.ts";
+import { Folder } from "./inspect-support.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "rusty-boat-restore-"));
 afterAll(() => rmSync(folder, { recursive: true }));
@@ -277,4 +278,44 @@ test("a restore whose first batch is refused reports the changes of its other re
   const { error } = await restore(cluster, "--prefix", "k", "--json");
   expect(keysWith(cluster, "saved")).not.toEqual([]);
   expect(error.applied).toBe("yes");
+});
+
+test.each([[[]], [["--prefix", "k"]], [["--key", "k1000"]]])(
+  "with a key and %j, an unencrypted file is restored only with --accept-unencrypted",
+  async (flags) => {
+    const environment = {
+      RUSTY_BOAT_BACKUP_KEY: await (await import("age-encryption")).generateIdentity(),
+    };
+    const cluster = new FakeCluster();
+    const options = { cluster, parent: "cluster", environment };
+    const { exit, stderr } = await client(["restore", folder, ...flags], options);
+    expect([exit, cluster.store.keys.size]).toEqual([1, 0]);
+    expect(stderr).toMatch(/backup-not-encrypted.*--accept-unencrypted/s);
+    await client(["restore", folder, ...flags, "--accept-unencrypted"], options);
+    expect(keysWith(cluster, "saved")).toContain("k1000");
+  },
+);
+
+test("the state before a gap is restored only if --at names it", async () => {
+  using gapped = new Folder();
+  cpSync(join(folder, name), gapped.file(name));
+  const later = revision(9);
+  const changes = backupFileName({ kind: "changes", from: later, to: later, timeMs: timeMs + 9 });
+  const bytes = changePageSchema.encode({
+    to: later,
+    leases: [],
+    items: [keyVersion("z", later, "")],
+  });
+  const header = { name: changes, cluster: 7, previous: noRevision };
+  writeFileSync(gapped.file(changes), concat([...encodeBackupFile(header, [{ ...page, bytes }])]));
+  const cluster = new FakeCluster();
+  const options = { cluster, parent: "cluster" };
+  const { exit, stderr } = await client(["restore", gapped.path], options);
+  expect([exit, cluster.store.keys.size, stderr]).toEqual([
+    1,
+    0,
+    expect.stringContaining("pass --at 2"),
+  ]);
+  await client(["restore", gapped.path, "--at", "2"], options);
+  expect(keysWith(cluster, "saved")).toEqual(keys);
 });

@@ -51,7 +51,9 @@ test("a snapshot is an export of a single revision, padded to a size that etcdct
   const { error, file, responses } = await save(overwrite);
   expect(error).toBeNull();
   expect(decodeUtf8(file)?.trimEnd().split("\n")).toEqual([
-    '{"export":"rusty-boat","version":1,"prefix":"","revision":3}',
+    expect.stringMatching(
+      /^{"export":"rusty-boat","version":1,"prefix":"","revision":3,"store":"\w{12}"}$/,
+    ),
     '{"key":"a","value":"ü","revision":2}',
     '{"key":"b","value":"ü","revision":3}',
     '{"end":"rusty-boat","checksum":"a24010ca","keys":2}',

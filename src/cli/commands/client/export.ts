@@ -58,7 +58,7 @@ async function exportAll(
       "warning: exports are always JSON; for s-expressions, use `client ls --values --sexpr` or `inspect FILE --at last`",
     );
   const lines = new ExportLines();
-  const { restoreMark } = await source.identity();
+  const { id: store, restoreMark } = await source.identity();
   if (restoreMark !== null) throw restoreIncompleteError("cannot export the keys", restoreMark);
   const hasAuth = await source.hasEtcdAuth();
   const leadMs = await source.leadMs();
@@ -71,7 +71,7 @@ async function exportAll(
       const { revision } = copy;
       if (exported === null) {
         const cluster = copy.ttls.size === 0 ? null : await source.clusterId();
-        await output.printJson(lines.first({ prefix, revision, cluster, hasAuth, leadMs }));
+        await output.printJson(lines.first({ prefix, revision, store, cluster, hasAuth, leadMs }));
       }
       exported = revision;
       for (const item of items) await output.printJson(lines.key(item, (id) => copy.ttlOf(id)));

@@ -5,6 +5,8 @@
  * which log entries are affected.
  */
 
+import { statSync } from "node:fs";
+import { basename, dirname, resolve } from "node:path";
 import { exitCodes, OperatorError } from "../../../base/error.ts";
 import { formatClusterId, type NodeId } from "../../../base/ids.ts";
 import { readClusterFile, writeClusterFile } from "../../../devcluster/cluster-file.ts";
@@ -18,7 +20,7 @@ import {
   siblingNotices,
   withRescueAdvice,
 } from "../../../node/rescue-advice.ts";
-import { findRescues } from "../../../node/rescue-folders.ts";
+import { findRescues, parseRescueFolderName } from "../../../node/rescue-folders.ts";
 import { checkNewStoreFolder } from "../../../node/surroundings.ts";
 import { emptyRevision } from "../../../operations/command.ts";
 import { listFolder } from "../../../platform/disk.ts";
@@ -40,7 +42,12 @@ import {
 } from "../../../storage/disaster-recovery.ts";
 import type { Disk } from "../../../storage/disk.ts";
 import { unrecoverableReasons } from "../../../storage/errors.ts";
-import { rejectionMarkName, rescuedNodes, snapshotNodes } from "../../../storage/file-names.ts";
+import {
+  loneSnapshotAdvice,
+  rejectionMarkName,
+  rescuedNodes,
+  snapshotNodes,
+} from "../../../storage/file-names.ts";
 import { installRepairedJournal } from "../../../storage/install-repaired.ts";
 import { recoveryJumpEntries, revokesKeys } from "../../../store/recovery-jump.ts";
 import { restoreStore, storeSections } from "../../../store/snapshot-sections.ts";
@@ -77,6 +84,7 @@ export const recoverCommand = command({
   refusedVariables: ["dry-run"],
   onlyLists: (flags) => flags.get("dry-run") === "true",
   async run({ args, context }) {
+    if (isFile(args.data)) throw noReadableLogError(args.data, []);
     const names = listFolder(args.data);
     const nodes = [
       ...new Set([...nodesInFolder(names), ...rescuedNodes(names), ...snapshotNodes(names)]),
@@ -127,7 +135,8 @@ async function recover(
   const source = args.from === undefined ? best : findSourceNode(candidates, args.from);
   const loss = estimateLoss(source, candidates);
   const isRejected = disk.list().includes(rejectionMarkName(source.node));
-  const report = { folder: args.data, candidates, best, source, loss, isRejected };
+  const newer = await findNewerLog(args.data, { source, best });
+  const report = { folder: args.data, candidates, best, source, newer, loss, isRejected };
   if (args["dry-run"] === true) {
     return { ...report, created: null };
   }
@@ -139,10 +148,56 @@ async function recover(
       suggestions: [{ purpose: "check the nodes first", command: "cluster recover --dry-run" }],
     });
   }
+  if (newer !== null) throw outdatedLogError(source, newer);
   const plan = planRecoveredCluster(args, source);
   const hasRevokedKeys = await writeRecoveredCluster(disk, { from: source.node, plan, changes });
   return { ...report, created: plan, hasRevokedKeys };
 }
+
+type LocatedLog = { readonly folder: string; readonly log: ReadableCandidate };
+
+/**
+ * Returns the most up-to-date log if it is newer than `source`. Besides the folder's own logs, this
+ * considers the logs that members of the same cluster have rescued into subfolders.
+ */
+async function findNewerLog(
+  folder: string,
+  { source, best }: Record<"source" | "best", ReadableCandidate>,
+): Promise<LocatedLog | null> {
+  const path = resolve(folder);
+  const isRescue = parseRescueFolderName(basename(path)) !== null;
+  let newest: LocatedLog = { folder, log: best };
+  for (const rescue of findRescues(isRescue ? dirname(path) : folder)) {
+    const { node } = rescue;
+    if (rescue.journal === null || resolve(rescue.folder) === path) continue;
+    const log = await withClaimedDisk(
+      rescue.folder,
+      { purpose: "recover", nodes: [node] },
+      (disk) => readCandidate(disk, node, restoreStore),
+    );
+    // A node that has started empty has a new incarnation, and its log belongs to another store.
+    const incarnation = node === source.node ? source.incarnation : source.peers.get(node);
+    const isRelated = log.kind === "readable" && log.incarnation === incarnation;
+    if (isRelated && isLessUpToDate(newest.log.last, log.last))
+      newest = { folder: rescue.folder, log };
+  }
+  return isLessUpToDate(source.last, newest.log.last) ? newest : null;
+}
+
+const outdatedLogError = (source: ReadableCandidate, { folder, log }: LocatedLog): OperatorError =>
+  usageError({
+    code: "bad-value",
+    message: `cannot recover from node${source.node}'s log`,
+    reason: `node${log.node}'s log in ${folder} is more up to date, so acknowledged writes could be lost`,
+    suggestions: [
+      {
+        purpose: "use that log",
+        command: "cluster recover",
+        options: { data: folder, from: `${log.node}`, out: freeRecoveryFolder() },
+      },
+      `to use the older log anyway, copy the files node${source.node}.* into a folder of their own, and pass it as --data`,
+    ],
+  });
 
 function findSourceNode(candidates: readonly JournalCandidate[], id: NodeId): ReadableCandidate {
   const candidate = candidates.find(({ node }) => node === id);
@@ -257,6 +312,8 @@ type RecoveryReport = {
   readonly best: ReadableCandidate;
   /** The node whose log is used. */
   readonly source: ReadableCandidate;
+  /** The log to use instead of an outdated `source`. */
+  readonly newer: LocatedLog | null;
   readonly loss: DataLoss;
   /** True if the source's cluster has rejected it, so that it cannot simply be started. */
   readonly isRejected: boolean;
@@ -291,6 +348,7 @@ function formatReport({
   candidates,
   best,
   source,
+  newer,
   loss,
   isRejected,
   created,
@@ -319,7 +377,7 @@ function formatReport({
   const notices = [...rescueNotices(folder), ...siblingNotices(folder)];
   lines.push(...notices.map((notice) => `warning: ${notice}`));
   if (created === null) {
-    const flags = `--data ${shellQuote(folder)} --from ${source.node} --out ${freeRecoveryFolder()}`;
+    const flags = `--data ${shellQuote(newer?.folder ?? folder)} --from ${(newer?.log ?? source).node} --out ${freeRecoveryFolder()}`;
     lines.push("dry run: no files were written", `next: rusty-boat cluster recover ${flags}`);
     return lines;
   }
@@ -444,6 +502,14 @@ function candidateJson(candidate: JournalCandidate): object {
   };
 }
 
+function isFile(path: string): boolean {
+  try {
+    return statSync(path).isFile();
+  } catch {
+    return false;
+  }
+}
+
 const noReadableLogError = (
   folder: string,
   candidates: readonly JournalCandidate[],
@@ -453,9 +519,14 @@ const noReadableLogError = (
     message: `${folder} does not contain a readable log`,
     reason:
       candidates.length === 0
-        ? "the folder contains no logs"
+        ? isFile(folder)
+          ? "it is a file, not a folder"
+          : "the folder contains no logs"
         : candidates.map(formatCandidate).join("; "),
-    suggestions: ["select the folder that contains the nodes' data: --data FOLDER"],
+    suggestions: [
+      "select the folder that contains the nodes' data: --data FOLDER",
+      ...(candidates.length === 0 ? [loneSnapshotAdvice] : []),
+    ],
     exitCode: candidates.length === 0 ? exitCodeWithoutLog(folder) : exitCodes.dataDamaged,
     effect: "nothing was changed",
   });

@@ -109,6 +109,7 @@ const restoreArgs = {
   ),
   abandon: flag("Abandon an unfinished restore and keep the keys it has written; reads no files"),
   "backup-key-file": decryptionKeyArg,
+  "accept-unencrypted": flag("Use unencrypted files even though a key is given"),
   ...clientArgs,
 } as const;
 
@@ -180,12 +181,14 @@ async function restore(
       ...(args.at !== undefined && { at: args.at }),
       ...(args.store !== undefined && { store: storeWord(args.store) }),
       ...(keyFile !== undefined && { "backup-key-file": keyFile }),
+      ...(args["accept-unencrypted"] === true && { "accept-unencrypted": true }),
     },
     key: args.key,
     prefix: args.prefix,
     confirm: args.overwrite === true || args.key !== undefined ? undefined : confirmChanges,
     skipsExistingQueues: args["skip-existing-queues"],
     withoutAuth: args["without-auth"],
+    acceptsUnencrypted: args["accept-unencrypted"],
     overwrites: args.overwrite,
     dryRun: isDryRun ? printDifference : undefined,
     onWarning: (warning) =>
