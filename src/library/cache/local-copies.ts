@@ -13,6 +13,7 @@
  */
 
 import { assert } from "../../base/assert.ts";
+import { ownString } from "../../base/bytes.ts";
 import { addMs, distantPast, type LogIndex, type Millis, noIndex } from "../../base/ids.ts";
 import { LinkedList } from "../../base/linked-list.ts";
 import { type GrantedWindow, windowTiming } from "../../operations/cache-check.ts";
@@ -22,7 +23,7 @@ import type { KeyFilter } from "../../operations/key-filter.ts";
 import { decodeValue } from "../entry.ts";
 
 /** The heap that a kept entry needs besides its key and value. */
-const entryOverheadBytes = 600;
+const entryOverheadBytes = 750;
 /** The heap that a cache with kept entries needs besides its prefix, mostly for its map of slots. */
 const copyOverheadBytes = 400;
 /**
@@ -67,7 +68,6 @@ export type Hit = Kept & { readonly text: string };
 
 /** A key that is kept or is being read. Once a slot is removed, its pending reads are not kept. */
 type Slot = {
-  readonly key: string;
   readonly keyInCache: string;
   readonly copy: Copy;
   isRemoved: boolean;
@@ -114,13 +114,23 @@ const closed: Window = { state: "closed" };
 /** The store's time is rounded down to a millisecond. */
 const expiryMaxOf = ({ unixMs }: GrantedWindow): number => unixMs + windowTiming.holdMs + 1;
 
-/** A string needs two bytes for each character unless it is ASCII. */
-function bytesOf(key: string, { stored: { value }, text }: Kept): number {
-  const textBytes = text === null ? 0 : text.length * (text.length === value.length ? 1 : 2);
-  return entryOverheadBytes + key.length + value.length + textBytes;
+/** A text needs two bytes for each character unless it is ASCII. An invalid byte becomes U+FFFD. */
+function bytesOfText(text: string, value: Uint8Array): number {
+  const isAscii = text.length === value.length && !text.includes("\ufffd");
+  return text.length * (isAscii ? 1 : 2);
 }
 
-const bytesOfCopy = ({ prefix }: Copy): number => copyOverheadBytes + prefix.length;
+/** Node.js keeps two bytes for each character if the caller cut the key from a text that needs them. */
+const bytesOfKey = (key: string): number => 2 * key.length;
+
+function bytesOf({ keyInCache }: Slot, { stored: { value }, text }: Kept): number {
+  const textBytes = text === null ? 0 : bytesOfText(text, value);
+  return entryOverheadBytes + bytesOfKey(keyInCache) + value.length + textBytes;
+}
+
+const keyOf = ({ copy, keyInCache }: Slot): string => copy.prefix + keyInCache;
+
+const bytesOfCopy = ({ prefix }: Copy): number => copyOverheadBytes + bytesOfKey(prefix);
 
 /** @internal */
 export class LocalCopies {
@@ -162,14 +172,14 @@ export class LocalCopies {
   #use(slot: Slot, kept: Kept): Hit {
     this.#byUse.remove(slot);
     this.#byUse.append(slot);
-    if (kept.text === null) this.#decode(slot.key, kept);
+    if (kept.text === null) this.#decode(slot, kept);
     return kept as Hit;
   }
 
-  #decode(key: string, kept: Kept): void {
-    this.#bytes -= bytesOf(key, kept);
+  #decode(slot: Slot, kept: Kept): void {
+    this.#bytes -= bytesOf(slot, kept);
     kept.text = decodeValue(kept.stored.value);
-    this.#bytes += bytesOf(key, kept);
+    this.#bytes += bytesOf(slot, kept);
     this.#evict();
   }
 
@@ -193,8 +203,8 @@ export class LocalCopies {
    * A miss asks for no window, because each window can delay the writers. A read of the cache's
    * prefix is a shared check.
    */
-  #needsWindow({ key, kept, copy: { prefix, window } }: Slot): boolean {
-    if ((kept === null && key !== prefix) || window.state === "requested") return false;
+  #needsWindow({ keyInCache, kept, copy: { window } }: Slot): boolean {
+    if ((kept === null && keyInCache !== "") || window.state === "requested") return false;
     return window.state === "closed" || this.#hasEnded(window, this.#clocks.now());
   }
 
@@ -224,7 +234,7 @@ export class LocalCopies {
   /** `outcome` is null if the read has failed, or if its result must not be kept. */
   endRead({ slot, request }: PendingRead, outcome: EntryRead | null): void {
     if (request !== null) this.#onChecked(slot.copy, request, outcome);
-    const current = slot.isRemoved ? this.#slotOf(slot.key) : slot;
+    const current = slot.isRemoved ? this.#slotOf(keyOf(slot)) : slot;
     if (outcome !== null && current !== undefined && outcome.index >= current.index) {
       // A check with a higher index may already have listed the key. If the slot has been replaced,
       // this client has written the key since. Either way, an older value must not outlive the read.
@@ -241,7 +251,7 @@ export class LocalCopies {
     copy.window = closed;
     if (outcome?.window === undefined || this.#copies.get(copy.prefix) !== copy) return;
     const { index, window } = outcome;
-    for (const key of window.replaced ?? Array.from(copy.slots.values(), (slot) => slot.key)) {
+    for (const key of window.replaced ?? Array.from(copy.slots.values(), keyOf)) {
       const slot = this.#slotOf(key);
       if (slot === undefined || slot.index >= index) continue;
       this.#keep(slot, null, slot.index);
@@ -258,11 +268,11 @@ export class LocalCopies {
 
   /** Replaces what the slot keeps, and evicts other entries if the copies no longer fit. */
   #keep(slot: Slot, found: StoredValue | null, index: LogIndex): void {
-    const { key, kept, copy } = slot;
+    const { kept, copy } = slot;
     slot.index = index;
     slot.kept = null;
     if (kept !== null) {
-      this.#bytes -= bytesOf(key, kept);
+      this.#bytes -= bytesOf(slot, kept);
       this.#byUse.remove(slot);
       copy.keptCount -= 1;
       if (copy.keptCount === 0) this.#bytes -= bytesOfCopy(copy);
@@ -273,7 +283,7 @@ export class LocalCopies {
       found.revision === kept?.stored.revision
         ? { stored: { ...found, value: kept.stored.value }, text: kept.text }
         : { stored: { ...found, value: new Uint8Array(found.value) }, text: null };
-    this.#bytes += bytesOf(key, slot.kept);
+    this.#bytes += bytesOf(slot, slot.kept);
     this.#byUse.append(slot);
     if (copy.keptCount === 0) this.#bytes += bytesOfCopy(copy);
     copy.keptCount += 1;
@@ -298,7 +308,7 @@ export class LocalCopies {
     }
     for (const { prefix: own, slots } of this.#copies.values()) {
       if (!own.startsWith(prefix) && !prefix.startsWith(own)) continue;
-      for (const slot of slots.values()) if (slot.key.startsWith(prefix)) this.#remove(slot);
+      for (const slot of slots.values()) if (keyOf(slot).startsWith(prefix)) this.#remove(slot);
     }
   };
 
@@ -316,19 +326,25 @@ export class LocalCopies {
     return this.#copies.get(prefix)?.slots.get(key.slice(prefix.length));
   }
 
+  /** Stores copies of the strings, because `bytesOf` does not count the text that a slice refers to. */
   #findOrAddSlot(key: string): Slot {
     const prefix = this.#prefixOf(key);
     const keyInCache = key.slice(prefix.length);
     let copy = this.#copies.get(prefix);
     if (copy === undefined) {
-      copy = { prefix, slots: new Map(), keptCount: 0, index: noIndex, window: closed };
-      this.#copies.set(prefix, copy);
+      copy = {
+        prefix: ownString(prefix),
+        slots: new Map(),
+        keptCount: 0,
+        index: noIndex,
+        window: closed,
+      };
+      this.#copies.set(copy.prefix, copy);
     }
     const found = copy.slots.get(keyInCache);
     if (found !== undefined) return found;
     const slot: Slot = {
-      key,
-      keyInCache,
+      keyInCache: ownString(keyInCache),
       copy,
       isRemoved: false,
       kept: null,
@@ -337,7 +353,7 @@ export class LocalCopies {
       previous: null,
       next: null,
     };
-    copy.slots.set(keyInCache, slot);
+    copy.slots.set(slot.keyInCache, slot);
     return slot;
   }
 

@@ -127,6 +127,20 @@ for (const [name, command] of runtimes) {
   });
 }
 
+for (const [name, command] of runtimes) {
+  test.skipIf(command === null)(
+    `\`cacheMemoryBytes\` bounds the heap on ${name}`,
+    async () => {
+      cpSync(join(root, "tests/support/harness/cache-heap.ts"), join(folder, "cache-heap.ts"));
+      const flags = { "Node.js": ["--expose-gc"], Bun: [], Deno: ["--v8-flags=--expose-gc"] }[name];
+      const shares = JSON.parse(await run([...command!, ...flags, "cache-heap.ts"]));
+      // The measurement includes a few buffers of the client itself.
+      expect(Object.entries(shares).filter(([, share]) => share > 1.03 || share < 0.3)).toEqual([]);
+    },
+    180_000,
+  );
+}
+
 test("every public call that returns bytes has a trial of its buffers", async () => {
   const built = join(root, "dist", "library");
   const files = Object.values(entryPoints).map((path) => join(built, `${path}.d.ts`));

@@ -155,7 +155,7 @@ export class CacheScenario {
       host,
       random,
       clockRate: pick(random, clockRates),
-      cacheMemoryBytes: pick(random, [0, 1100, 1e6, 1e6, 1e6, 1e6]),
+      cacheMemoryBytes: pick(random, [0, 1250, 1e6, 1e6, 1e6, 1e6]),
     });
     this.#instances.push(instance);
     this.#ownWrites.set(instance, { count: 0, clears: 0 });

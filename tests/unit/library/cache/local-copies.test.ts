@@ -158,7 +158,6 @@ test("many small caches take up memory too, and give it back when their entries 
   const inManyCaches = await countKept((at) => [`${at}`, "k"]);
   expect(inManyCaches).toBeGreaterThan(inOneCache / 2);
   expect(inManyCaches).toBeLessThan(inOneCache * 0.7);
-  // A long name is kept twice: for the cache, and in the entry's key.
   expect(await countKept((at) => [`${at}`.padEnd(500), "k"])).toBeLessThan(11);
   expect(await countKept((at) => ["again", `${at}`])).toBe(inOneCache);
 });
