@@ -3,6 +3,7 @@
 import { keyAfterQueue, queuesPrefix } from "../../operations/queues/names-in-keys.ts";
 import { parseQueueKey, queueKeysOf } from "../../operations/queues/queue-keys.ts";
 import type { CallOptions } from "../calls.ts";
+import type { Listed, ListedKey } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 
 /**
@@ -26,22 +27,50 @@ export async function pageOfQueues(
   options: CallOptions,
 ): Promise<QueueNames> {
   const names: string[] = [];
-  let next = from;
-  for (let lists = 0; lists <= 2 * limit; lists++) {
-    const range = { prefix: queuesPrefix + prefix, from: next };
-    const page = await boat.list(range, { ...options, keysOnly: true, limit: 20 });
-    for (const { key } of page) {
-      const name = parseQueueKey(key)?.queue;
-      const isOfQueue = name?.startsWith(prefix) === true;
-      if (isOfQueue && name !== names.at(-1)) {
-        if (names.length === limit) return { names, next: queueKeysOf(name).all };
-        names.push(name);
-      }
-      next = isOfQueue ? keyAfterQueue(name) : `${key}\0`;
+  let next: string | null = from;
+  for (let lists = 0; next !== null && lists <= 2 * limit; lists++) {
+    const step = await scanQueues(boat, { prefix, from: next, keysMax: 20 }, options);
+    for (const name of step.names) {
+      if (name === names.at(-1)) continue;
+      if (names.length === limit) return { names, next: queueKeysOf(name).all };
+      names.push(name);
     }
-    if (!page.hasMore) return { names, next: null };
+    next = step.next;
   }
   return { names, next };
+}
+
+/**
+ * @internal Returns the queues of the next `keysMax` keys, and a cursor that skips the rest of the
+ * last queue. A key that is not UTF-8 cannot be a cursor, so the scan continues past such keys.
+ */
+export async function scanQueues(
+  boat: KeyCalls,
+  {
+    prefix,
+    from,
+    keysMax,
+  }: { readonly prefix: string; readonly from: string; readonly keysMax: number },
+  options: CallOptions,
+): Promise<QueueNames> {
+  const range = { prefix: queuesPrefix + prefix, from };
+  const names = new Set<string>();
+  const addPage = (page: Listed<ListedKey>): string | null => {
+    let next = from;
+    for (const { key } of page) {
+      const name = parseQueueKey(key)?.queue;
+      if (name?.startsWith(prefix)) names.add(name);
+      next = name === undefined ? `${key}\0` : keyAfterQueue(name);
+    }
+    return page.hasMore ? next : null;
+  };
+  let next = addPage(await boat.list(range, { ...options, keysOnly: true, limit: keysMax }));
+  if (next?.includes("\ufffd"))
+    for await (const page of boat.pages(range, { ...options, keysOnly: true, live: true })) {
+      next = addPage(page);
+      if (page.length > 0 && !next?.includes("\ufffd")) break;
+    }
+  return { names: [...names], next };
 }
 
 /**

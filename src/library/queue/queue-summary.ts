@@ -2,8 +2,7 @@
  * Lists queues, and counts and summarizes their jobs, for `Queue` and `QueueAdmin`.
  */
 
-import { keyAfterQueue, queuesPrefix } from "../../operations/queues/names-in-keys.ts";
-import { parseQueueKey, prefixOfRank } from "../../operations/queues/queue-keys.ts";
+import { prefixOfRank } from "../../operations/queues/queue-keys.ts";
 import { decodeLimits } from "../../operations/queues/queue-limits.ts";
 import type { GroupsReply } from "../../operations/queues/queue-operations.ts";
 import {
@@ -29,6 +28,7 @@ import {
   findBlocker,
   type QueueLimits,
 } from "./queue-limits.ts";
+import { scanQueues } from "./queue-names.ts";
 import { msUntil, type QueueTime, queuedRanges, readQueueTime } from "./queue-time.ts";
 
 /** The number of jobs in each state, counted at a single point in time. */
@@ -79,19 +79,12 @@ export async function queueNames(
 ): Promise<string[]> {
   checkOptions(options, callOptions, "queues");
   const names = new Set<string>();
-  for (let from = ""; ;) {
-    const range = { prefix: queuesPrefix + prefix, from };
-    const page = await boat.list(range, { ...options, keysOnly: true, limit: 200 });
-    const found = page.map(({ key }) => parseQueueKey(key)?.queue);
-    for (const name of found) if (name?.startsWith(prefix)) names.add(name);
-    if (!page.hasMore) return [...names].sort();
-    const next =
-      found.at(-1) === undefined ? `${page.at(-1)!.key}\0` : keyAfterQueue(found.at(-1)!);
-    // A key that is not valid UTF-8 cannot be used as the start of a range, so stop if the scan
-    // makes no progress.
-    if (next === from) return [...names].sort();
-    from = next;
+  for (let from: string | null = ""; from !== null;) {
+    const step = await scanQueues(boat, { prefix, from, keysMax: 200 }, options);
+    for (const name of step.names) names.add(name);
+    from = step.next;
   }
+  return [...names].sort();
 }
 
 /** @internal */
