@@ -16,6 +16,11 @@ import { BoatError } from "./errors.ts";
 export class Lease {
   /** The lease ID, as shown by `client lease ls`. */
   readonly id: number;
+  /**
+   * A signal that aborts if the lease may have been lost. In that case, the keys attached to the
+   * lease may have been deleted. Calling `revoke` does not abort the signal.
+   */
+  readonly signal: AbortSignal;
   readonly #services: LockServices;
   readonly #renewer: LeaseRenewer;
   readonly #lost = new AbortController();
@@ -42,6 +47,7 @@ export class Lease {
     readonly onEnd: (lease: Lease) => void;
   }) {
     this.id = options.id;
+    this.signal = this.#lost.signal;
     this.#services = options.services;
     this.#renewer = new LeaseRenewer({ ...options, lease: options.id });
     this.#revoke = options.revoke;
@@ -52,14 +58,6 @@ export class Lease {
     this.#loop = new EventLoop(options.services.access.clock, (now) => this.#turn(now));
     options.services.leases.add(this.#renewer, () => this.#loop.run());
     this.#loop.run();
-  }
-
-  /**
-   * A signal that aborts if the lease may have been lost. In that case, the keys attached to the
-   * lease may have been deleted. Calling `revoke` does not abort the signal.
-   */
-  get signal(): AbortSignal {
-    return this.#lost.signal;
   }
 
   /** Revokes the lease and deletes its keys. */

@@ -24,3 +24,11 @@ test("the fields of a lock survive a spread, and a log shows its token", async (
   await boat.semaphore("semaphore", 2, checkCopy);
   await boat.elect("election", "me", checkCopy);
 });
+
+test("the fields of a lease survive a spread", async (t) => {
+  t.wrongResult("a spread lost the lease's `signal`");
+  await using lease = await t.boat.lease({ ttlMs: 60_000 });
+  const { id, signal } = { ...lease };
+  expect(id).toBe(lease.id);
+  expect(signal).toBe(lease.signal);
+});
