@@ -44,6 +44,7 @@ import {
   sizeIn,
   type ValueType,
 } from "../args/flag-values.ts";
+import { environmentVariable } from "../args/parse-args.ts";
 import { clusterSecretArg } from "../args/target.ts";
 import { conflictingFlags, usageError } from "../args/usage-errors.ts";
 import {
@@ -244,6 +245,7 @@ export const nodeCommand = command({
   refusedVariables: ["check"],
   async run({ args, context }) {
     checkPeersAreNotMissing(args, context);
+    checkFlagsAreNotMissing(args, context);
     const config = parseNodeConfig(args);
     checkNodeConfig(config);
     if (args["accept-copied-data"] !== true) checkInsecureFlag(args, config);
@@ -415,6 +417,22 @@ function checkPeersAreNotMissing(
     message: `${empty} is empty`,
     reason: "without peers, the node would start a separate store",
     suggestions: [`list the other nodes in ${empty}`, `for a single node: unset ${empty}`],
+  });
+}
+
+/** An empty variable otherwise counts as unset, and the defaults of these flags let a node do more. */
+function checkFlagsAreNotMissing({ join }: NodeFlags, { environment, line }: CommandContext): void {
+  const [flag, reason] =
+    join === undefined
+      ? ["bootstrap", "by default, a node without data creates a new cluster"]
+      : ["learner", "by default, a node that joins becomes a voter"];
+  const name = environmentVariable(flag);
+  if (environment[name] !== "" || line.flags.has(flag)) return;
+  throw usageError({
+    code: "invalid-value",
+    message: `${name} is empty`,
+    reason,
+    suggestions: [`set ${name} to true or false`, `for the default: unset ${name}`],
   });
 }
 

@@ -316,3 +316,17 @@ test.each([
   const { stderr } = await runArgv(rootCommand, words, { environment });
   expect(stderr && JSON.parse(stderr).error.message).toBe(message);
 });
+
+test.each([
+  ["RUSTY_BOAT_BOOTSTRAP", [], true],
+  ["RUSTY_BOAT_BOOTSTRAP", ["--bootstrap"], false],
+  ["RUSTY_BOAT_BOOTSTRAP", ["--no-bootstrap"], false],
+  ["RUSTY_BOAT_BOOTSTRAP", ["--join=127.0.0.1:7102"], false],
+  ["RUSTY_BOAT_LEARNER", ["--join=127.0.0.1:7102"], true],
+  ["RUSTY_BOAT_LEARNER", ["--join=127.0.0.1:7102", "--learner"], false],
+  ["RUSTY_BOAT_LEARNER", [], false],
+])("an empty %s with %j is refused if its default would apply", async (name, flags, isRefused) => {
+  const words = ["node", "--id=1", `--secret-file=${peerFile}`, "--check", "--json", ...flags];
+  const { stderr } = await runArgv(rootCommand, words, { environment: { [name]: "" } });
+  expect(stderr && JSON.parse(stderr).error.message).toBe(isRefused ? `${name} is empty` : "");
+});
