@@ -15,6 +15,7 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { programsIn } from "../../../scripts/shared/application.ts";
 import { BackupTarget } from "../../../src/backup/target.ts";
 import { Client } from "../../../src/connection/client.ts";
 import { queryCluster } from "../../../src/connection/node-client.ts";
@@ -126,6 +127,27 @@ test("a store whose keys were deleted is not restored, and opens even if its bac
     expect.stringMatching(/^warn: backup: cannot write to .*; the backup waits$/),
     expect.stringMatching(/^error: backup: it may be missing the latest writes: cannot write to/),
   ]);
+});
+
+test("the Next.js guide's module builds without S3 credentials, and its server still restores", async () => {
+  using s3 = startS3();
+  const module = programsIn("docs/guides/nextjs.md")
+    .find((code) => code.includes("restoreIfEmpty"))
+    .replace(
+      '"rusty-boat/embedded"',
+      JSON.stringify(import.meta.resolve("../../../src/embedded.ts")),
+    );
+  const visit = async (machine: string, env: object) => {
+    const cwd = join(root, machine);
+    mkdirSync(cwd, { recursive: true });
+    const code = `${module} console.log("visits:", await boat.increment("visits")); await boat.dispose();`;
+    writeFileSync(join(cwd, "main.mjs"), code);
+    return await Bun.spawn([process.execPath, "main.mjs"], { cwd, env }).stdout.text();
+  };
+  expect(await visit("next-old", s3.variables)).toContain("visits: 1");
+  expect(await visit("next-new", { NEXT_PHASE: "phase-production-build" })).toContain("visits: 1");
+  expect(existsSync(join(root, "next-new", "state"))).toBe(false);
+  expect(await visit("next-new", s3.variables)).toContain("visits: 2");
 });
 
 test("the timeout of `dispose` cuts short a final backup whose target has stopped responding", async () => {

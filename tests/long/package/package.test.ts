@@ -124,6 +124,7 @@ for (const [name, command] of runtimes) {
     expect(output).toContain("red color");
     expect(output).toContain("reloaded: true");
     expect(output).toContain("held: true false");
+    expect(output).toContain("held in shop: true");
   });
 }
 
