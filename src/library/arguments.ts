@@ -237,8 +237,9 @@ export function checkTimestamp(moment: Date | number, argument: Argument): numbe
 }
 
 /** @internal */
-export function checkIncrement(by: number, argument: Argument): number {
-  if (isValidIncrement(by)) return by + 0;
+export function checkIncrement(by: number | undefined, argument: Argument): number {
+  if (by !== undefined && isValidIncrement(by)) return by + 0;
+  checkMissingValues({ by }, ["by"], argument.call);
   const { incrementMax } = storeLimits;
   const rule = `an integer from -${incrementMax} to ${incrementMax}, not ${describeValue(by)}`;
   throw fieldError(argument, rule, "count-out-of-range");

@@ -316,9 +316,11 @@ export class Boat {
 
   /**
    * Atomically adds `by` (default: 1) to a counter and returns the new value. The counter is stored
-   * as decimal text, and a missing key counts as 0.
+   * as decimal text, and a missing key counts as 0. Passing `undefined` for `by` is an error.
    */
-  increment(key: string, by = 1, options: IncrementOptions = {}): Promise<number> {
+  increment(key: string, by?: number, options?: IncrementOptions): Promise<number>;
+  increment(key: string, ...rest: [by?: number, options?: IncrementOptions]): Promise<number> {
+    const [by, options = {}] = rest.length === 0 ? [1] : rest;
     return writes.increment(this.#requests, { key, by }, options);
   }
 

@@ -229,7 +229,7 @@ export class Holdings {
     wanted: LockName & { limit: number; candidate: string },
     rest: HoldArguments<T>,
   ): Promise<T | Lock> {
-    const { limit = 1, candidate = "" } = wanted;
+    const { limit, candidate } = wanted;
     const name: LockName = { kind: wanted.kind, name: wanted.name };
     const { options, work } = parseHoldArguments(rest, name.kind);
     checkLockName(name, name.kind);

@@ -1,8 +1,8 @@
 /**
  * Decides for every public option what `undefined` means. A missing value never widens a call: if
- * omitting the option would make the call read, change or trust more, `undefined` is an error,
- * because it usually comes from a variable that is not set. Any other option counts as omitted, so
- * that wrappers can pass it through.
+ * omitting the option would make the call read, change or trust more, or count another amount,
+ * `undefined` is an error, because it usually comes from a variable that is not set. Any other option
+ * counts as omitted, so that wrappers can pass it through.
  *
  * tests/unit/library/missing-values.test.ts fails for a public option that is not listed here.
  */
@@ -37,7 +37,8 @@ const queueLimits = "running runningPerGroup waitingPerGroup bytesPerGroup rate"
 const byName: Decisions = {
   // Selectors
   prefix: { ...bound, unless: "key" },
-  to: bound,
+  // `to` is also the cursor of a reverse list.
+  to: { ...bound, unless: "prefix" },
   key: { ...bound, unless: "prefix" },
   group: orOmit("to select the whole queue"),
   state: { advice: "pass the state of the jobs" },
@@ -53,6 +54,10 @@ const byName: Decisions = {
   },
   ...each("ifAbsent keepLease dryRun bootstrap learner", flag),
   schema: orOmit("to skip the validation"),
+
+  // Amounts
+  ...each("by cost", { advice: "pass a number; the default is 1" }),
+  mode: orOmit("to count the call"),
 
   // Leases
   lease: orOmit("for a key without a lease"),
@@ -83,8 +88,8 @@ const byName: Decisions = {
     "accepted",
   ),
   ...each(
-    // Steps and rate limits
-    "else by cost mode clock unique",
+    // Steps
+    "else clock unique",
     "accepted",
   ),
   ...each(
@@ -123,8 +128,9 @@ const byScope: Readonly<Record<string, Decisions>> = {
   ),
   // The steps that add jobs have an internal `group`.
   txn: newJob,
-  // In a range that is deleted or compared, `from` is no cursor.
-  "explicit range": { from: bound },
+  // In a range that is deleted or compared, the bounds are not cursors.
+  "explicit range": { from: bound, to: bound },
+  createKey: { ttlMs: orOmit("for a key that never expires") },
   "replaced limits": each(queueLimits, { advice: "pass null to remove the limit, or omit it" }),
   // Outside a cache, an adapter's default prefix is as narrow as any other.
   adapter: each("prefix key", "accepted"),

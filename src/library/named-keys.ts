@@ -34,7 +34,7 @@ export type KeyOptions = CallOptions & {
   readonly read?: string | readonly string[];
   /** The key prefixes that the credential may read and write. */
   readonly write?: string | readonly string[];
-  /** Milliseconds until the credential expires. */
+  /** Milliseconds until the credential expires. `undefined` is an error. */
   readonly ttlMs?: number;
   /**
    * Accepts every prefix as it is written. By default, the call fails with `invalid-argument` if a

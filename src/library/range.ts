@@ -40,7 +40,7 @@ export function encodeRange(range: Range, call: string, path = ""): KeyRange {
   return {
     prefix: encodeBound(prefix, field("prefix")),
     from: encodeBound(from, field("from")),
-    to: encodeBound(to ?? "", field("to")),
+    to: encodeBound(to === undefined ? "" : to, field("to")),
   };
 }
 

@@ -22,7 +22,14 @@ import {
 import { findLease, leasesFrom } from "../operations/lease-lookup.ts";
 import { readClock as clockReading } from "../operations/queues/timed-steps.ts";
 import type { ResultOf } from "../operations/results.ts";
-import { checkArgument, checkCount, checkFlag, checkOptions, checkRevision } from "./arguments.ts";
+import {
+  checkArgument,
+  checkCount,
+  checkFlag,
+  checkOptions,
+  checkRevision,
+  fieldsOf,
+} from "./arguments.ts";
 import { withStack, withStackOfCall } from "./call-stack.ts";
 import {
   type CallOptions,
@@ -152,7 +159,9 @@ function prepareList(
   options: PagesOptions,
   call: "list" | "pages",
 ): () => AsyncIterable<Page> {
-  const keys = encodeRange(range, call);
+  // The first page of a reverse list has no cursor yet, and `to` may be undefined beside a prefix.
+  const lacksCursor = options?.reverse === true && fieldsOf(range)?.includes("to") && !range.to;
+  const keys = encodeRange(lacksCursor ? { prefix: "", ...range } : range, call);
   const revision = checkRead(options, call === "pages" ? pagesOptions : listOptions, call);
   const isLatest = checkFlag(options.live, { call, name: "live" }) === true;
   checkArgument(!isLatest || revision === 0, "`live` and `at` are mutually exclusive", call);

@@ -341,7 +341,7 @@ export async function deleteLargeRange(
 /** @internal */
 export async function increment(
   calls: Requests,
-  { key, by }: { readonly key: string; readonly by: number },
+  { key, by }: { readonly key: string; readonly by: number | undefined },
   options: IncrementOptions,
 ): Promise<number> {
   const call = "increment";

@@ -43,6 +43,7 @@ export class Emitter {
 
   /** Returns an emitter for all sockets of a namespace. */
   of(namespace: string): Emitter {
+    check(typeof namespace === "string", "`of` needs the name of a namespace");
     const emitter = new Emitter(this.#boat, this.#options, namespace);
     emitter.#outbox = this.#outbox;
     return emitter;

@@ -213,11 +213,13 @@ export class Tx {
    * read the key. Concurrent changes to the key therefore cause a conflict only if the transaction
    * reads the key separately.
    */
-  increment(key: string, by = 1, options: Pick<IncrementOptions, "ttlMs"> = {}): void {
+  increment(key: string, by?: number, options?: Pick<IncrementOptions, "ttlMs">): void;
+  increment(key: string, ...rest: [by?: number, options?: Pick<IncrementOptions, "ttlMs">]): void {
+    const [amount, options = {}] = rest.length === 0 ? [1] : rest;
     const call = "tx.increment";
     this.#checkRuns("increment");
     checkedKey(key, { call, name: "key" });
-    checkIncrement(by, { call, name: "by" });
+    const by = checkIncrement(amount, { call, name: "by" });
     checkFields(options, ["ttlMs"], call, "the options");
     const ttlMs = checkTtl(options.ttlMs, { call, name: "ttlMs" });
     const expiry = ttlMs === undefined ? {} : { ttlMs };

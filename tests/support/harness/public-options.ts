@@ -1,6 +1,6 @@
 /**
- * Lists the options of the package's functions, constructors and methods, as their types declare
- * them.
+ * Lists the options and positional parameters of the package's functions, constructors and methods,
+ * as their types declare them.
  */
 import { join } from "node:path";
 import {
@@ -14,12 +14,18 @@ import { entryPoints } from "../../../scripts/build/declarations.ts";
 
 const source = join(import.meta.dir, "../../../src");
 
-/**
- * Maps each object that a caller can pass to its fields, and those to whether they are optional. A path such as
- * `Boat#txn(1).do[put]` names the parameter, the fields that lead to the object, and the first
- * required field if the object is one of several alternatives.
- */
-export async function listOptions(): Promise<ReadonlyMap<string, Record<string, boolean>>> {
+type PublicArguments = {
+  /**
+   * Maps each object that a caller can pass to its fields, and those to whether they are optional. A
+   * path such as `Boat#txn(1).do[put]` names the parameter, the fields that lead to the object, and
+   * the first required field if the object is one of several alternatives.
+   */
+  readonly options: ReadonlyMap<string, Record<string, boolean>>;
+  /** The paths of all parameters that are not called `options`, such as `Boat#put(2)`. */
+  readonly positionals: ReadonlySet<string>;
+};
+
+export async function listArguments(): Promise<PublicArguments> {
   const api = new API({ cwd: source });
   try {
     const snapshot = await api.createSnapshot({
@@ -27,6 +33,7 @@ export async function listOptions(): Promise<ReadonlyMap<string, Record<string, 
     });
     const { checker, program } = snapshot.getProjects()[0]!;
     const options = new Map<string, Record<string, boolean>>();
+    const positionals = new Set<string>();
 
     const isPublic = async (symbol: TypeSymbol): Promise<boolean> =>
       symbol.declarations.some(({ path }) => path.startsWith(source)) &&
@@ -75,8 +82,10 @@ export async function listOptions(): Promise<ReadonlyMap<string, Record<string, 
       if (type === undefined) return;
       for (const kind of [SignatureKind.Call, SignatureKind.Construct])
         for (const signature of await checker.getSignaturesOfType(type, kind))
-          for (const [at, parameter] of (await signature.getParameters()).entries())
+          for (const [at, parameter] of (await signature.getParameters()).entries()) {
+            if (parameter.name !== "options") positionals.add(`${path}(${at + 1})`);
             await visitArgument(`${path}(${at + 1})`, await checker.getTypeOfSymbol(parameter));
+          }
     }
 
     for (const file of Object.values(entryPoints)) {
@@ -98,7 +107,7 @@ export async function listOptions(): Promise<ReadonlyMap<string, Record<string, 
           await visitCallable(`${name}#${member.name}`, await checker.getTypeOfSymbol(member));
       }
     }
-    return options;
+    return { options, positionals };
   } finally {
     await api.close();
   }

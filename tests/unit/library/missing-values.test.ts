@@ -1,7 +1,7 @@
 /**
- * A missing value never widens a call. This test takes every option from the public types, and passes
- * `undefined` for it. It fails for an option that has no decision in missing-values.ts, and for an
- * argument that `calls` does not try.
+ * A missing value never widens a call, or makes it write something else. This test takes every option
+ * and positional parameter from the public types, and passes `undefined` for it. It fails for an option
+ * that has no decision in missing-values.ts, and for an argument that its tables do not try.
  */
 import { afterAll, expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
@@ -20,7 +20,7 @@ import { connect, SnoozeError } from "../../../src/index.ts";
 import { decisionOf } from "../../../src/library/missing-values.ts";
 import { testCluster } from "../../../src/testing.ts";
 import { freePorts } from "../../support/harness/ports.ts";
-import { listOptions } from "../../support/harness/public-options.ts";
+import { listArguments } from "../../support/harness/public-options.ts";
 import { temporaryFolder } from "../../support/harness/real-cluster.ts";
 
 const cluster = await testCluster({ nodes: 1 });
@@ -119,7 +119,11 @@ const calls = {
   "Boat#observe(2)": [async (o) => (await boat.observe("e", o).next()).value],
   "Boat#lease(1)": [(o) => dispose(boat.lease(o)), ttl],
   "Boat#compact(2)": [async (o) => boat.compact((await boat.put("k", "v")).revision, o)],
-  "Boat#createKey(2)": [(o) => boat.createKey(unique(), o), { read: "a/", write: "b/" }],
+  "Boat#createKey(2)": [
+    (o) => boat.createKey(unique(), o),
+    { read: "a/", write: "b/" },
+    "createKey",
+  ],
   "Boat#revokeKey(2)": [(o) => boat.revokeKey("none", o)],
   "Boat#namedKeys(1)": [(o) => boat.namedKeys(o)],
   "Boat#childKey(1)": [(o) => named.childKey(o), { read: "a/", write: "b/", ...ttl }],
@@ -210,7 +214,8 @@ async function outcomeOf(call, fields): Promise<string> {
 const missing = (names) => Object.fromEntries(names.map((name) => [name, undefined]));
 const without = (fields, name) =>
   Object.fromEntries(Object.entries(fields).filter(([other]) => other !== name));
-const publicOptions = [...(await listOptions())].filter(([path]) => !notOptions.test(path));
+const { options, positionals } = await listArguments();
+const publicOptions = [...options].filter(([path]) => !notOptions.test(path));
 
 test("every argument with options is tried", () => {
   expect(Object.keys(calls).sort()).toEqual(publicOptions.map(([path]) => path).sort());
@@ -247,10 +252,153 @@ test.each(publicOptions)("each option of %s has a decision, and follows it", asy
 
 test("the options that widen a call are refused, and those that wrappers pass through are not", () => {
   const widening = `prefix to key group state olderThanMs forMs if ifAbsent ifRevision lease keepLease
-    schema dryRun peers join nodes listen clusterId bootstrap learner secret secretFile quotaBytes`;
+    schema dryRun peers join nodes listen clusterId bootstrap learner secret secretFile quotaBytes
+    by cost mode`;
   const passed = "ttlMs delayMs id limit after from timeoutMs waitMs signal";
   expect(widening.split(/\s+/).filter((name) => decisionOf(name).advice === undefined)).toEqual([]);
   expect(passed.split(" ").filter((name) => decisionOf(name) !== "accepted")).toEqual([]);
+  expect(decisionOf("ttlMs", "createKey")).toHaveProperty("advice");
+});
+
+const methodsOf = (type, run, samples) =>
+  Object.entries(samples).map(([name, valid]) => [
+    `${type}#${name}`,
+    [(values) => run((object) => object[name](...values)), valid],
+  ]);
+const on = (object) => (use) => use(object);
+const mirror = await boat.mirror({ prefix: "mirrored/" });
+const all = { all: true };
+
+/** How to make each call that has positional parameters, and valid arguments for it. */
+const positionalCalls = Object.fromEntries([
+  ...methodsOf("Boat", on(boat), {
+    ...Object.fromEntries(
+      `get delete history ttl readClock cache queue resetRateLimit leader revokeKey`
+        .split(" ")
+        .map((name) => [name, ["k"]]),
+    ),
+    put: ["k", "v"],
+    list: [range],
+    pages: [range],
+    count: [range],
+    expire: ["k", ttl],
+    increment: ["n", 2, ttl],
+    txn: [{ do: [] }],
+    transact: [ignore],
+    publish: ["c", "m"],
+    subscribe: ["c", ignore],
+    rateLimit: ["r", rate],
+    refundRateLimit: ["r", rate],
+    namespace: ["n/"],
+    lock: ["l", {}, ignore],
+    semaphore: ["s", 2, {}, ignore],
+    elect: ["e", "me", {}, ignore],
+    createKey: ["positional", { read: "a/" }],
+  }),
+  ...methodsOf("Boat", (use) => use(boat).next(), { observe: ["e"] }),
+  [
+    "Boat#compact",
+    [async ([given]) => boat.compact(given && (await boat.put("k", "v")).revision), [1]],
+  ],
+  ...methodsOf("Cache", on(cache), {
+    getOrLoad: ["k", () => 1, ttl],
+    get: ["k"],
+    put: ["k", "1"],
+    delete: ["k"],
+  }),
+  ...methodsOf("Queue", on(queue), {
+    add: [1],
+    addMany: [[{ data: 1 }]],
+    get: ["id"],
+    cancel: [all],
+    retry: [all],
+    discard: [all],
+    reschedule: ["id", { delayMs: 1 }],
+    setLimits: [{ running: 5 }],
+    repeat: ["s", 1, { everyMs: 60_000 }],
+    removeSchedule: ["s"],
+  }),
+  ...methodsOf("Queue", on(boat.queue("done")), { result: ["id"], work: [ignore] }),
+  ...methodsOf("Mirror", on(mirror), { get: ["mirrored/k"], onChange: [ignore] }),
+  ...methodsOf("Tx", (use) => boat.transact(use), {
+    get: ["k"],
+    list: [range],
+    put: ["k", "v"],
+    delete: ["k"],
+    increment: ["n", 2, ttl],
+    add: [queue, 1],
+    cancel: [queue, "id"],
+  }),
+  ...methodsOf("Emitter", on(new Emitter(boat)), { of: ["/shop"] }),
+  ["Emitter", [(values) => new Emitter(...values), [boat, {}, "/shop"]]],
+  ["SnoozeError", [(values) => new SnoozeError(...values), [{ delayMs: 1 }]]],
+]);
+
+/**
+ * Another library passes these arguments or defines their meaning, or they only set up an adapter or
+ * control a test cluster.
+ */
+const foreignPositionals =
+  /^(RateLimitStore|BoatStore|KeyvBoat|BoatThrottlerStorage|runCoordinator|createAdapter|moveQueue|TestCluster|Emitter#(?!of))/;
+
+/** The missing arguments that a call accepts. */
+const acceptedPositionals = {
+  // Wrappers pass on an optional range, and a lock's optional callback and options. The emitter's
+  // constructor has the signature of Redis's.
+  undefined: `Boat#list(1) Boat#pages(1) Boat#count(1) Tx#list(1) Boat#lock(2) Boat#lock(3)
+    Boat#semaphore(3) Boat#semaphore(4) Boat#elect(3) Boat#elect(4) Emitter(3)`,
+  // JSON's null is a value.
+  null: `Boat#put(2) Boat#elect(2) Boat#publish(2) Cache#put(2) Tx#put(2) Queue#add(1) Queue#repeat(2) Tx#add(2)`,
+};
+
+test("no other positional argument may be missing", async () => {
+  const paths = [...positionals].filter((path) => !foreignPositionals.test(path));
+  const accepted = { undefined: [], null: [] };
+  for (const [name, ofCall] of Map.groupBy(paths, (path) => path.split("(")[0])) {
+    expect(positionalCalls).toContainKey(name);
+    const [call, valid] = positionalCalls[name];
+    for (const path of ofCall) {
+      const at = Number(path.at(-2)) - 1;
+      expect(at).toBeLessThan(valid.length);
+      for (const value of [undefined, null]) {
+        const outcome = await outcomeOf(async () => {
+          const result = await call(valid.with(at, value));
+          await result?.release?.();
+        });
+        if (outcome === "succeeds") accepted[`${value}`].push(path);
+      }
+    }
+    expect([name, await outcomeOf(call, valid)]).toEqual([name, "succeeds"]);
+  }
+  for (const value of ["undefined", "null"])
+    expect(accepted[value].sort()).toEqual(acceptedPositionals[value].split(/\s+/).sort());
+});
+
+test("a cursor may be undefined in both directions", async () => {
+  const keys = ["cursor/1", "cursor/2", "cursor/3"];
+  const space = boat.namespace("space/");
+  for (const key of keys) await space.put(key, "");
+  const [forward, backward] = [{ from: undefined }, { to: undefined }];
+  const keysOf = (entries) => entries.map(({ key }) => key);
+  for (const cursor of [forward, backward]) {
+    const range = { prefix: "cursor/", ...cursor };
+    expect(await space.count(range)).toBe(3);
+    for (const entries of [
+      await space.list(range),
+      (await Array.fromAsync(space.pages(range))).flat(),
+      (await space.txn({ do: [{ list: range }] })).results[0],
+      await space.transact((tx) => tx.list(range).finally(() => tx.delete("other"))),
+    ])
+      expect(keysOf(entries)).toEqual(keys);
+    expect(await outcomeOf(() => space.delete(range))).toContain("` is undefined");
+  }
+  const reverse = { reverse: true };
+  expect(keysOf(await space.list(forward))).toEqual(keys);
+  expect(keysOf(await space.list(backward, reverse))).toEqual(keys.toReversed());
+  expect(keysOf((await space.pages(backward, reverse).next()).value)).toEqual(keys.toReversed());
+  expect(await outcomeOf(() => space.list({ ...backward, prefix: undefined }, reverse))).toContain(
+    "is undefined",
+  );
 });
 
 test("an option may be undefined if another one takes its place", async () => {

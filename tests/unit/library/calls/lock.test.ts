@@ -60,7 +60,7 @@ describe("a lock", () => {
   test("applies default options, rounds ttlMs and clamps a negative waitMs", () => {
     const { holdings, locks, calls } = play();
     void holdings.lock("l", [undefined]);
-    void holdings.elect("l", undefined, [{ ttlMs: 100.5, waitMs: -1 }]);
+    void holdings.elect("l", "", [{ ttlMs: 100.5, waitMs: -1 }]);
     expect(locks.map(({ options }) => options)).toMatchObject([
       { ttlMs: 10_000, waitMs: Infinity, requestTimeoutMs: 5000, firstTimeoutMs: 9 },
       { ttlMs: 101, waitMs: 0, value: new Uint8Array() },
