@@ -490,7 +490,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await link("<b>acme").click();
     await link("1,200 Waiting").waitFor();
     await button(page, "Cancel all").click();
-    await page.getByText('Cancel 1,200 waiting jobs of group "<b>acme"?').waitFor();
+    await page.getByText('Cancel 1,200 waiting jobs of group "<b>acme" in queue hooks?').waitFor();
     await button(page, "Cancel the jobs").click();
     await page.getByText("1,200 jobs cancelled.").waitFor();
     expect(await queue.groups()).toMatchObject([
@@ -543,7 +543,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await page.getByText("The number needs a unit").waitFor();
     await page.getByLabel("Only jobs older than").fill("");
     await button(page, "Discard all").click();
-    await page.getByText("Discard 2 failed jobs?").waitFor();
+    await page.getByText("Discard 2 failed jobs in queue mail?").waitFor();
     await addFailed("mail", ["c"]);
     await answer("Discard");
     await page.getByText(/^2 jobs discarded; left alone 1 job/).waitFor();
