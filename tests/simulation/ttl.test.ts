@@ -148,12 +148,12 @@ test("after downtime, neither a transaction's later reads nor a queue's reads se
   expect([seen, counts.failed, list, job]).toEqual([["valid old"], 0, [], null]);
 });
 
-test("a read-only transaction finishes even if keys are constantly refreshed or deleted", async () => {
-  const { boat } = await start();
-  const runsOf = async (change) => {
+test("a read-only transaction finishes even if keys are constantly refreshed, deleted or expiring", async () => {
+  const { boat, cluster } = await start();
+  const runsOf = async (change, ttlMs = hourMs) => {
     let runs = 0;
     await boat.transact(async (tx) => {
-      await boat.put(`s/${++runs}`, "", { ttlMs: hourMs });
+      await boat.put(`s/${++runs}`, "", { ttlMs });
       await tx.get("plain");
       await change(`s/${runs}`);
       await tx.list({ prefix: "s/" });
@@ -161,7 +161,8 @@ test("a read-only transaction finishes even if keys are constantly refreshed or 
     return runs;
   };
   expect(await runsOf((key) => boat.put(key, "", { ttlMs: hourMs }))).toBe(1);
-  expect(await runsOf((key) => boat.delete(key))).toBe(2);
+  expect(await runsOf((key) => boat.delete(key))).toBe(1);
+  expect(await runsOf(() => cluster.advance(2000), 1000)).toBe(2);
 });
 
 test("after downtime, no node serves an expired key before the leader has set the time [slow]", async () => {

@@ -35,6 +35,8 @@ export class ExpiredReads {
    * constantly expiring keys could keep the transaction retrying forever.
    */
   readonly #checkedIn = new Map<string, Run>();
+  /** A reading of the store's time from after the call began. A key that expires later is not checked. */
+  #time: Promise<number> | undefined;
 
   /**
    * Returns a key from `read` that may have expired before the transaction began, or null if there
@@ -42,7 +44,10 @@ export class ExpiredReads {
    */
   async find(run: Run, read: LaterRead, options: () => CallOptions): Promise<string | null> {
     const { calls, range, limit } = read;
-    const expiring = read.entries.filter(({ expiresAt }) => expiresAt !== undefined);
+    if (read.entries.every(({ expiresAt }) => expiresAt === undefined)) return null;
+    this.#time ??= this.#readTime(calls, options());
+    const time = await this.#time;
+    const expiring = read.entries.filter(({ expiresAt = Infinity }) => expiresAt <= time);
     if (expiring.length === 0) return null;
     const name = JSON.stringify(range);
     if ((this.#checkedIn.get(name) ?? run) !== run) return null;
@@ -59,5 +64,15 @@ export class ExpiredReads {
       return now.revision !== revision && (now.changedAt ?? Infinity) >= expiresAt!;
     });
     return expired?.key ?? null;
+  }
+
+  #readTime(calls: KeyCalls, options: CallOptions): Promise<number> {
+    return calls.readTime(options).then(
+      ({ unixMs }) => unixMs,
+      (error: unknown) => {
+        this.#time = undefined;
+        throw error;
+      },
+    );
   }
 }

@@ -1,7 +1,7 @@
 /** Runs docs/patterns/many-keys.md, and checks its claims. */
 import { expect, test } from "bun:test";
 import { sampled } from "../../support/harness/sweep.ts";
-import { errorOf, useBench } from "../library/recipe-support.ts";
+import { errorOf, requestsOf, times, useBench } from "../library/recipe-support.ts";
 import { fillStore, loadRecipe, restartWithQuota, setupsOf } from "./support.ts";
 
 const t = useBench();
@@ -18,20 +18,22 @@ test.each(sampled(setupsOf(t, "k/"), 2))(
   },
 );
 
-test.each([
-  ["getMany", getMany, [1, 2]],
-  ["getTogether", getTogether, [1, 1]],
-])("`%s` treats a write between two reads as the page says", async (_, read, expected) => {
-  await putTogether(t.boat, { a: 1, b: 1 });
-  // These keys delay the second read until another client has changed both values.
-  const keys = {
-    map(get) {
-      const first = get("a");
-      const written = first.then(() => putTogether(t.other, { a: 2, b: 2 }));
-      return [first, written.then(() => get("b"))];
-    },
-  };
-  expect(valuesOf(await read(t.boat, keys))).toEqual(expected);
+test("`getTogether` reads at one revision, with one request", async () => {
+  await putTogether(t.boat, { a: 0, b: 0 });
+  const writes = times(20, (at) => putTogether(t.other, { a: at, b: at }));
+  for (const write of writes) {
+    const [a, b] = valuesOf(await getTogether(t.boat, ["a", "b"]));
+    expect(a).toBe(b);
+    await write;
+  }
+  expect(await requestsOf(() => getTogether(t.boat, ["a", "b", "a"]))).toHaveLength(1);
+  expect(await getTogether(t.boat, [])).toEqual([]);
+});
+
+test("a transaction reads each key with a TTL once", async () => {
+  const keys = times(100, (at) => `session/${at}`);
+  await Promise.all(keys.map((key) => t.boat.put(key, 1, { ttlMs: 3_600_000 })));
+  expect(await requestsOf(() => t.boat.transact((tx) => getMany(tx, keys)))).toHaveLength(101);
 });
 
 test("a full store serves the reads, and rejects the whole write", async () => {

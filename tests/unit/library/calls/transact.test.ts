@@ -455,6 +455,17 @@ test.each([
 
 describe("a key that was due to expire at time 50 when it was read", () => {
   const entries = [{ key: "lasting" }, { key: "k", revision: 1, expiresAt: 50 }];
+  const readTime = async () => ({ unixMs: 50 });
+
+  test("is not read again before that time, and a failed reading of the time is repeated", async () => {
+    const calls = { list: mock(), readTime: mock(async () => ({ unixMs: 49 })) };
+    calls.readTime.mockRejectedValueOnce(failure("busy"));
+    const reads = new ExpiredReads();
+    const find = (range) => reads.find({}, { calls, range, entries }, () => ({}));
+    expect((await errorOf(find("a"))).code).toBe("busy");
+    expect(await Promise.all(["a", "b", "c"].map(find))).toEqual([null, null, null]);
+    expect([calls.list.mock.calls.length, calls.readTime.mock.calls.length]).toEqual([0, 2]);
+  });
 
   test.each([
     [{ revision: 1 }, null],
@@ -465,16 +476,20 @@ describe("a key that was due to expire at time 50 when it was read", () => {
   ])("and is now %j yields %p as the expired key", async (now, key) => {
     const list = mock(async () => [{ key: "k", ...now }]);
     expect(
-      await new ExpiredReads().find({}, { calls: { list }, range: "r", limit: 2, entries }, () => ({
-        timeoutMs: 7,
-      })),
+      await new ExpiredReads().find(
+        {},
+        { calls: { list, readTime }, range: "r", limit: 2, entries },
+        () => ({
+          timeoutMs: 7,
+        }),
+      ),
     ).toBe(key);
     expect(list.mock.lastCall[1]).toMatchObject({ timeoutMs: 7, limit: 2, keysOnly: true });
   });
 
   test("is not checked again in later runs once a live run has seen it expire", async () => {
     const [reads, first, found] = [new ExpiredReads(), {}, []];
-    const read = { calls: { list: async () => [] }, range: "r", entries };
+    const read = { calls: { list: async () => [], readTime }, range: "r", entries };
     await reads.find({}, { ...read, entries: [entries[0]] }, () => ({}));
     for (const run of [{ hasEnded: true }, first, first, {}])
       found.push(await reads.find(run, read, () => ({})));
