@@ -171,7 +171,7 @@ function Lock(props: {
       await run(async () => {
         const who = hasSeveralHolders ? "owner" : "holder";
         if (await deleteVersion(entry.key, entry.revision))
-          return `The ${who}'s entry was deleted.`;
+          return hasSeveralHolders ? "The entry was deleted." : "The holder's entry was deleted.";
         throw new Error(`that ${who} has released or changed its entry in the meantime`);
       });
   };

@@ -722,7 +722,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
     await button(page, "Release").nth(1).waitFor();
     await button(page, "Release").nth(1).click();
     await answer("Release it");
-    await page.getByText("The holder's entry was deleted.").waitFor();
+    await page.getByText("The entry was deleted.").waitFor();
     await boat.delete({ prefix: "semaphore/" });
     await holders;
   });
