@@ -2,17 +2,15 @@
  * Storage adapter for Keyv. Keyv itself serializes values and checks whether they have expired. The
  * cluster deletes expired keys.
  *
- * This is the interface of Keyv 5, which Keyv 6 wraps in its `KeyvBridgeAdapter`. Do not add all of
- * `has`, `hasMany`, `setMany` and `deleteMany`. The bridge would then stop adding the namespace to
- * the keys, so existing values would be lost, and two Keyv instances that share a store would
- * overwrite each other's values.
+ * One class has the interfaces of Keyv 5 and 6. Keyv 5 adds its namespace to each key and passes a
+ * TTL. Keyv 6 leaves the namespace to the store, and passes the time of expiry.
  */
 import type { Boat } from "../library/boat.ts";
 import { BoatError } from "../library/errors.ts";
 import type { KeyCalls } from "../library/key-calls.ts";
 import { type ForwardedErrorCode, warn } from "../library/warnings.ts";
 import { type KeyStorage, keyStorageOf, storedTtlMs } from "./key-storage.ts";
-import { deleteAll, pagesOf } from "./keyv/batches.ts";
+import { allWrites, deleteAll, pagesOf } from "./keyv/batches.ts";
 import { Instances } from "./keyv/instances.ts";
 import { hasNoNamespace, keyv6Separator, withMark, withoutMark } from "./keyv/namespaces.ts";
 import {
@@ -50,6 +48,8 @@ export class KeyvBoat {
    * `url` to keep those versions from throwing.
    */
   readonly opts: Record<string, unknown> = { dialect: "etcd", url: "" };
+  /** With Keyv 6, the text between the namespace and the key. */
+  namespaceSeparator: string = keyv6Separator;
   readonly #storage: KeyStorage;
   readonly #prefix: string;
   readonly #instances = new Instances();
@@ -79,19 +79,47 @@ export class KeyvBoat {
     );
   }
 
-  /** The namespace with which Keyv 5 prefixes every key. With Keyv 6, setting it is an error. */
+  /** The namespace of the Keyv instance that uses this store. Keyv sets it. */
   get namespace(): string | undefined {
-    return this.#instances.namespace;
+    return this.#instances.readNamespace();
   }
 
   set namespace(namespace: string | undefined) {
     this.#instances.setNamespace(namespace);
   }
 
-  /** @internal Only Keyv 6 reads this. Without capabilities, it wraps the store in its bridge. */
-  get capabilities(): undefined {
+  /** @internal Only Keyv 6 reads this. Without it, Keyv 6 would write and delete one key at a time. */
+  get capabilities(): { readonly expires: true } {
     this.#instances.addKeyv6();
-    return undefined;
+    // Keyv 5 would use these methods too, but it expects other results of them.
+    Object.assign(this, this.#keyv6Methods);
+    return { expires: true };
+  }
+
+  readonly #keyv6Methods = {
+    has: async (key: string): Promise<boolean> => (await this.get(key)) !== undefined,
+    hasMany: async (keys: string[]): Promise<boolean[]> =>
+      (await this.getMany(keys)).map((value) => value !== undefined),
+    setMany: (
+      entries: readonly { key: string; value: string; expires?: number }[],
+    ): Promise<boolean[]> =>
+      allWrites(
+        "KeyvBoat.setMany",
+        entries.map(({ key, value, expires }) => this.set(key, value, expires)),
+      ),
+    deleteMany: (keys: readonly string[]): Promise<boolean[]> =>
+      allWrites(
+        "KeyvBoat.deleteMany",
+        keys.map((key) => this.delete(key)),
+      ),
+  };
+
+  /** The start of the stored keys, apart from the namespace that Keyv 5 adds. */
+  get #keyPrefix(): string {
+    const { hasKeyv6, namespace } = this.#instances;
+    return hasKeyv6 && namespace
+      ? this.#prefix + namespace + this.namespaceSeparator
+      : this.#prefix;
   }
 
   /** The store emits no events, because its methods throw. */
@@ -105,7 +133,7 @@ export class KeyvBoat {
    * return type is required by Keyv's store interface.
    */
   async get<Value = string>(key: string): Promise<Value | undefined> {
-    const entry = await this.#storage.get(this.#prefix + key);
+    const entry = await this.#storage.get(this.#keyPrefix + key);
     return entry === null ? undefined : (withoutMark(entry.text()) as Value);
   }
 
@@ -118,20 +146,28 @@ export class KeyvBoat {
   }
 
   /**
-   * Stores a serialized value, optionally with a TTL in milliseconds. Returns true, unless a cache
-   * cannot store the value.
+   * Stores a serialized value. `expiry` is a TTL in milliseconds, or a Unix time in milliseconds if
+   * Keyv 6 uses the store. Returns true, unless a cache cannot store the value.
    */
-  async set(key: string, value: string, ttlMs?: number): Promise<boolean> {
+  async set(key: string, value: string, expiry?: number): Promise<boolean> {
+    const { hasKeyv6, namespace } = this.#instances;
+    // Keyv 6 has computed the time from the local clock, which can differ from the store's.
+    const ttlMs = hasKeyv6 && expiry !== undefined ? expiry - Date.now() : expiry;
+    if (hasKeyv6 && ttlMs !== undefined && ttlMs <= 0) {
+      await this.delete(key);
+      return true;
+    }
+    const hasNamespace = hasKeyv6 ? Boolean(namespace) : this.#instances.addsNamespaceTo(key);
     return await this.#storage.put(
-      this.#prefix + key,
-      this.#instances.addsNamespaceTo(key) ? value : withMark({ key, value }),
+      this.#keyPrefix + key,
+      hasNamespace ? value : withMark({ key, value }),
       ttlMs === undefined ? {} : { ttlMs: storedTtlMs(ttlMs) },
     );
   }
 
   /** Deletes a key and returns whether it existed. */
   async delete(key: string): Promise<boolean> {
-    return await this.#storage.delete(this.#prefix + key);
+    return await this.#storage.delete(this.#keyPrefix + key);
   }
 
   /**
@@ -141,7 +177,8 @@ export class KeyvBoat {
   async clear(): Promise<void> {
     if (this.#instances.isNamespaceAmbiguous) throw this.#reportSharedStore();
     const { namespace } = this;
-    if (namespace) return await this.#storage.clearPrefix(`${this.#prefix}${namespace}:`);
+    if (namespace)
+      return await this.#storage.clearPrefix(this.#keyPrefix + this.#keyv5Start(namespace));
     await this.#storage
       .entries()
       .run("KeyvBoat.clear", {}, (entries) => this.#clearWithoutNamespace(entries));
@@ -162,12 +199,16 @@ export class KeyvBoat {
 
   /** Iterates over the key-value pairs in the namespace, or over those that have no namespace. */
   async *iterator(namespace = this.namespace): AsyncGenerator<[key: string, value: string], void> {
-    // Keyv 6 does not say which separator it uses, but it skips the keys of other namespaces itself.
-    const start = namespace ? namespace + (this.#instances.hasKeyv6 ? "" : ":") : "";
-    for await (const page of pagesOf(this.#storage.entries(), this.#prefix + start)) {
+    const start = this.#keyv5Start(namespace);
+    for await (const page of pagesOf(this.#storage.entries(), this.#keyPrefix + start)) {
       for (const { key, value } of namespace ? page : page.filter(hasNoNamespace))
         yield [start + key, withoutMark(value)];
     }
+  }
+
+  /** Returns what Keyv 5 puts before each key of a namespace. */
+  #keyv5Start(namespace: string | undefined): string {
+    return namespace && !this.#instances.hasKeyv6 ? `${namespace}:` : "";
   }
 
   /** Keyv 5 drops the errors of `clear` by default, so the error is a warning too. */

@@ -1,4 +1,6 @@
-/** Reads and deletes many keys with few requests, and without holding all values in memory. */
+/** Reads and writes many keys with few requests, and without holding all values in memory. */
+import { forwardCode } from "../../base/error-codes.ts";
+import { BoatError } from "../../library/errors.ts";
 import type { KeyCalls } from "../../library/key-calls.ts";
 import type { Pair } from "./namespaces.ts";
 
@@ -25,4 +27,29 @@ export async function* pagesOf(storage: KeyCalls, prefix: string): AsyncGenerato
 /** @internal Deletes the keys of one page in one transaction. */
 export async function deleteAll(storage: KeyCalls, keys: readonly string[]): Promise<void> {
   if (keys.length > 0) await storage.txn({ do: keys.map((key) => ({ delete: key })) });
+}
+
+/**
+ * @internal Returns the results of writes that were started together. If some of them fail, the
+ * error describes all of them.
+ */
+export async function allWrites(
+  call: string,
+  writes: readonly Promise<boolean>[],
+): Promise<boolean[]> {
+  const outcomes = await Promise.allSettled(writes);
+  const errors = outcomes.flatMap((one): unknown[] =>
+    one.status === "rejected" ? [one.reason] : [],
+  );
+  const [cause] = errors;
+  const isRefusal = (error: unknown): boolean =>
+    error instanceof BoatError && error.applied === "no";
+  const isAllRefused = errors.length === writes.length && errors.every(isRefusal);
+  if (!(cause instanceof BoatError) || isAllRefused) return await Promise.all(writes);
+  const done = `${writes.length - errors.length} of ${writes.length} keys are done`;
+  throw new BoatError(`${call}: ${done}; call again to finish the rest: ${cause.message}`, {
+    code: forwardCode(cause.code),
+    applied: "unknown",
+    cause,
+  });
 }

@@ -1,33 +1,62 @@
 /**
- * Tracks the Keyv instances that use one store. Each instance adds an error listener to the store,
- * and so can the application. Keyv 5 then also sets the store's `namespace`, which overwrites
- * the namespace of any other instance.
+ * Tracks the Keyv instances that use one store. A store has one `namespace`, which each instance
+ * overwrites, and no call says which instance it comes from.
+ *
+ * - A new Keyv 5 adds an error listener, and then sets the namespace. It adds the namespace to the
+ *   keys itself, so only `clear` is ambiguous.
+ * - A new Keyv 6 reads `capabilities`, and adds a listener. It then sets the namespace, or reads it
+ *   if it has none. It leaves the keys to the store, so a second namespace must be refused.
  */
 import { invalidArgument } from "../options.ts";
 
+/** The last step of an instance that is being created. An application can add a listener too. */
+type Step = "none" | "keyv-6-found" | "keyv-6-listens" | "other-listens";
+
 /** @internal */
 export class Instances {
+  #step: Step = "none";
   #listenerCount = 0;
   #hasKeyv6 = false;
+  #keyv6Count = 0;
   #namespace: string | undefined;
+  /** The namespaces of Keyv 5. */
   readonly #namespaces = new Set<string | undefined>();
+
+  addKeyv6(): void {
+    if (!this.#hasKeyv6 && this.#namespace) throw mixedVersionsError();
+    this.#hasKeyv6 = true;
+    this.#step = "keyv-6-found";
+  }
 
   addListener(): void {
     this.#listenerCount += 1;
-  }
-
-  addKeyv6(): void {
-    if (this.#namespace) throw ignoredNamespaceError();
-    this.#hasKeyv6 = true;
+    this.#step = this.#step === "keyv-6-found" ? "keyv-6-listens" : "other-listens";
   }
 
   setNamespace(namespace: string | undefined): void {
-    if (namespace && this.#hasKeyv6) throw ignoredNamespaceError();
+    if (this.#hasKeyv6) this.#admitNamespace(namespace);
+    else this.#namespaces.add(namespace);
     this.#namespace = namespace;
-    this.#namespaces.add(namespace);
   }
 
-  /** The namespace that Keyv 5 has set last. */
+  /** Answers a read of the store's `namespace`. */
+  readNamespace(): string | undefined {
+    if (this.#step === "keyv-6-listens") this.#admitNamespace(undefined);
+    return this.#namespace;
+  }
+
+  /** Throws if the namespace would also change that of another instance. */
+  #admitNamespace(namespace: string | undefined): void {
+    const step = this.#step;
+    this.#step = "none";
+    if (step === "other-listens") throw mixedVersionsError();
+    const isNew = step === "keyv-6-listens";
+    const hasOthers = this.#keyv6Count > (isNew ? 0 : 1);
+    if (hasOthers && (namespace || "") !== (this.#namespace || "")) throw secondNamespaceError();
+    if (isNew) this.#keyv6Count += 1;
+  }
+
+  /** The namespace that was set last. */
   get namespace(): string | undefined {
     return this.#namespace;
   }
@@ -53,7 +82,12 @@ export class Instances {
   }
 }
 
-const ignoredNamespaceError = (): Error =>
+const mixedVersionsError = (): Error =>
   invalidArgument(
-    "KeyvBoat: Keyv 6 would ignore this store's `namespace`; pass `namespace` to `new Keyv`, and do not share the store with Keyv 5",
+    "KeyvBoat: with Keyv 6, pass `namespace` to `new Keyv`, and do not share the store with Keyv 5",
+  );
+
+const secondNamespaceError = (): Error =>
+  invalidArgument(
+    "KeyvBoat: another Keyv uses this store with a different namespace; give each instance its own `new KeyvBoat(…)`, with the same options to keep its values",
   );

@@ -15,8 +15,8 @@ export const keyv6Separator = "::";
 const mark = "\t\r \t\n";
 
 /**
- * @internal Returns the value to store for a key to which Keyv 5 has not added a namespace. Keyv 6
- * does not say whether it has added one, so a key with its separator counts as having a namespace.
+ * @internal Returns the value to store for a key without a namespace. A key with the separator of
+ * Keyv 6 always belongs to a namespace.
  */
 export const withMark = ({ key, value }: Pair): string =>
   typeof value === "string" && key.includes(":") && !key.includes(keyv6Separator)

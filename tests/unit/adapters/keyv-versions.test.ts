@@ -17,7 +17,7 @@ const versions = [
   [6, Keyv6],
 ] as const;
 
-describe.each(versions)("Keyv %d", (version, Keyv) => {
+describe.each(versions)("Keyv %d", (_, Keyv) => {
   const open = (options: object, keyvOptions: object) =>
     new Keyv({ store: new KeyvBoat(t.boat, options), ...keyvOptions });
 
@@ -64,21 +64,25 @@ describe.each(versions)("Keyv %d", (version, Keyv) => {
     expect(await Promise.all(others.map((other) => other.get("1")))).toEqual(["other", "other"]);
   });
 
-  // Keyv 6 itself deletes the keys of a namespace one at a time.
-  const inBulk = version === 6 ? [undefined] : ["a", undefined];
-  test.each(inBulk)("the namespace %j is read and cleared in bulk", async (namespace) => {
-    const keyv = open({ cache: "profiles" }, { namespace });
-    const keys = times(1100, (at) => `key:${at}`);
-    await Promise.all(keys.map((key) => keyv.set(key, key)));
-    const startedAt = t.cluster.now;
-    expect(await keyv.getMany(keys)).toEqual(keys);
-    expect(await Array.fromAsync(keyv.iterator())).toHaveLength(keys.length);
-    const { revision } = await t.boat.list({}, { limit: 1 });
-    await keyv.clear();
-    const after = await t.boat.list();
-    expect([after.length, after.revision - revision < 5]).toEqual([0, true]);
-    expect(t.cluster.now - startedAt).toBeLessThan(200);
-  });
+  test.each(["a", undefined])(
+    "the namespace %j is written, read and cleared in bulk",
+    async (namespace) => {
+      const keyv = open({ cache: "profiles" }, { namespace });
+      const keys = times(1100, (at) => `key:${at}`);
+      const startedAt = t.cluster.now;
+      await keyv.setMany(
+        [...keys, ...keys.map((key) => `${key}!`)].map((key) => ({ key, value: key })),
+      );
+      await keyv.deleteMany(keys.map((key) => `${key}!`));
+      expect(await keyv.getMany(keys)).toEqual(keys);
+      expect(await Array.fromAsync(keyv.iterator())).toHaveLength(keys.length);
+      const { revision } = await t.boat.list({}, { limit: 1 });
+      await keyv.clear();
+      const after = await t.boat.list();
+      expect([after.length, after.revision - revision < 5]).toEqual([0, true]);
+      expect(t.cluster.now - startedAt).toBeLessThan(400);
+    },
+  );
 
   test("the example's `clear` leaves other namespaces intact", async () => {
     const other = open({ cache: "profiles" }, { namespace: "other" });
@@ -128,12 +132,57 @@ test("an old key with a colon stays readable, and is cleared once it has been wr
   expect(await keyv.getMany(["plain", "user:1", "user:2"])).toEqual([undefined, "old", undefined]);
 });
 
-test("two Keyv 6 instances can share a store, and clear their namespaces at the same time", async () => {
-  const store = new KeyvBoat(t.boat);
-  const all = ["a", "b", undefined].map((namespace) => new Keyv6({ store, namespace }));
-  for (const [at, keyv] of all.entries()) await keyv.set("k:1", at);
-  await Promise.all([all[0].clear(), all[0].clear(), all[2].clear()]);
-  expect(await Promise.all(all.map((keyv) => keyv.get("k:1")))).toEqual([undefined, 1, undefined]);
+const namespaces = ["a", "b", undefined];
+test.each(namespaces.flatMap((first) => namespaces.map((second) => [first, second])))(
+  "Keyv 6 with the namespace %j shares its store with %j only if they are the same",
+  async (first, second) => {
+    const store = new KeyvBoat(t.boat);
+    const keyv = new Keyv6({ store, namespace: first });
+    await keyv.set("k", 1);
+    const create = () => new Keyv6({ store, namespace: second });
+    if (first === second) {
+      expect(await create().get("k")).toBe(1);
+      expect(() => (keyv.namespace = "c")).toThrow("its own `new KeyvBoat");
+    } else {
+      expect(create).toThrow("its own `new KeyvBoat");
+      const own = new Keyv6({ store: new KeyvBoat(t.boat), namespace: second });
+      expect(await own.get("k")).toBeUndefined();
+      await own.clear();
+    }
+    expect(await store.has("k")).toBe(true);
+  },
+);
+
+test("a sole Keyv 6 can change its namespace", async () => {
+  const keyv = new Keyv6({ store: new KeyvBoat(t.boat).on("error", () => {}) });
+  for (const namespace of ["a", "b"]) {
+    keyv.namespace = namespace;
+    await keyv.set("k", 1);
+  }
+  expect((await t.boat.list()).map(({ key }) => key)).toEqual(["keyv/a::k", "keyv/b::k"]);
+});
+
+test("Keyv 6's `setMany` keeps each expiry, and reports a partial change", async () => {
+  const keyv = new Keyv6({ store: new KeyvBoat(t.boat), namespace: "a" });
+  await keyv.set("past", 1);
+  const entry = (key, expires?) => ({ key, value: "1", expires });
+  await keyv.store.setMany([
+    entry("past", 1),
+    entry("hour", Date.now() + 3_600_000),
+    entry("ever"),
+  ]);
+  const minutes = async (key) => Math.round((await t.boat.ttl(`keyv/a::${key}`)) / 60_000);
+  expect([await t.boat.count(), await minutes("hour"), await minutes("ever")]).toEqual([
+    2,
+    60,
+    Infinity,
+  ]);
+  const tooLong = entry("k".repeat(2_000_000));
+  expect((await errorOf(keyv.store.setMany([tooLong]))).applied).toBe("no");
+  expect(await errorOf(keyv.store.setMany([entry("new"), tooLong]))).toMatchObject({
+    applied: "unknown",
+    message: expect.stringContaining("1 of 2 keys are done"),
+  });
 });
 
 test.each(["::", ":", "/"])(
@@ -152,15 +201,15 @@ test.each(["::", ":", "/"])(
   },
 );
 
-test("a namespace that Keyv 6 would ignore is refused, whether it is set before or after", () => {
+test("Keyv 5 and 6 cannot share a store, whichever comes first", () => {
   const [before, after, ofKeyv5] = times(3, () => new KeyvBoat(t.boat));
   before.namespace = "a";
   new Keyv6({ store: after });
   new Keyv5({ store: ofKeyv5 });
   for (const store of [before, ofKeyv5])
     expect(() => new Keyv6({ store })).toThrow("pass `namespace` to `new Keyv`");
-  expect(() => (after.namespace = "a")).toThrow("pass `namespace` to `new Keyv`");
-  after.namespace = undefined;
+  for (const namespace of ["a", undefined])
+    expect(() => new Keyv5({ store: after, namespace })).toThrow("do not share the store");
 });
 
 test("a store that Keyv 5 shares between namespaces refuses `clear`", async () => {
