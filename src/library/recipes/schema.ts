@@ -75,12 +75,16 @@ const frozenResult = <T>(result: SchemaResult<T>): SchemaResult<T> =>
  * is used.
  */
 function readingsOf(entry: Entry): readonly unknown[] {
+  const text = entry.text();
   try {
-    return [entry.json(), entry.text()];
+    return jsonShape.test(text) ? [entry.json(), text] : [text];
   } catch {
-    return [entry.text()];
+    return [text];
   }
 }
+
+/** Matches all JSON, but hardly any other text, for which a failed parse would create two errors. */
+const jsonShape = /^\s*(?:[{["]|(?:true|false|null|-?\d[\d.eE+-]*)\s*$)/;
 
 async function validate<T>(entry: Entry, schema: StandardSchema<T>): Promise<SchemaResult<T>> {
   let issues: readonly SchemaIssue[] | undefined;
