@@ -48,6 +48,9 @@ export const operatorRestoreLevel: FeatureLevel = featureLevel(10);
 /** The first level at which several messages of a channel can share a write. */
 export const joiningLevel: FeatureLevel = featureLevel(11);
 
+/** The first level at which the joined messages of several channels can share a write. */
+export const publishStepLevel: FeatureLevel = featureLevel(12);
+
 /**
  * The lowest level at which this release serves clients. A leader that finds the cluster below it
  * raises the level first, so clients need no code for lower levels.

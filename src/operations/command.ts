@@ -214,7 +214,8 @@ export type Operation =
     } & Unbounded)
   /**
    * Publishes `count` messages on the channel that has this key (joined-messages.ts). The reply is
-   * that of a transaction without steps.
+   * that of a transaction without steps. As a step (level 12), it acts as a put and a delete, and
+   * has the delete's reply.
    */
   | {
       readonly kind: "publish";
@@ -419,6 +420,7 @@ export type TxnOperation = Extract<
       | "list"
       | "txn"
       | "abort"
+      | "publish"
       | "sweep"
       | TimedStep["kind"];
   }

@@ -153,7 +153,7 @@ const declarations = {
     reads: noKeys,
     writes: "store",
     appliedReplies: ["transacted"],
-    isStep: false,
+    isStep: true,
   },
   abort: {
     level: 2,

@@ -39,7 +39,7 @@
  * 11. `untilRevision` in "lease-revoke", "revoke-key-by-id", `untilMs` in "sweep", and comparing a
  *    job's delay. Caches and the data of jobs share the space (space/eviction-order.ts).
  *    "publish", which can carry several messages (joined-messages.ts).
- * 12. No new operations. Window counters within their share give way only to ordinary data, after
+ * 12. "publish" as a step of a transaction. Window counters within their share give way only to ordinary data, after
  *    caches and the data of jobs (space/eviction-order.ts).
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
@@ -152,8 +152,13 @@ function levelOfParts(table: LevelTable, operation: Operation): number {
   let level = Math.max(table.operations[operation.kind], levelOfFields(operation));
   if (operation.kind !== "txn") return level;
   for (const inner of stepsOf(operation))
-    level = Math.max(level, levelOfParts(table, inner), ownExpiryOf(inner) === null ? 1 : 2);
+    level = Math.max(level, levelOfParts(table, inner), levelAsStep(inner));
   return level;
+}
+
+function levelAsStep(step: Operation): number {
+  if (step.kind === "publish") return 12;
+  return ownExpiryOf(step) === null ? 1 : 2;
 }
 
 /**

@@ -33,6 +33,7 @@ import {
   type TxnOperationReply,
 } from "../operations/command.ts";
 import { encodeInteger, expiresOnIncrement, incrementValue } from "../operations/increment.ts";
+import type { JoinedMessages } from "../operations/joined-messages.ts";
 import { withExpiry } from "../operations/key-timestamps.ts";
 import { joinLeaseId, withLeaseTag } from "../operations/lease-tags.ts";
 import { parsePlacePrefix, parseQueueKey, queueOfTake } from "../operations/queues/queue-keys.ts";
@@ -188,8 +189,8 @@ class TransactionView implements QueueView {
   deletionBudget: DeletionBudget | null = null;
   /** The buffered writes by key. A null value means that the key is deleted. */
   readonly writes = new Map<string, StoredValue | null>();
-  /** For each channel's key that `writes` deletes, the value that the transaction had put there. */
-  messages: Map<string, Uint8Array> | null = null;
+  /** For each channel's key that `writes` deletes, the messages that the transaction had put there. */
+  messages: Map<string, JoinedMessages> | null = null;
   /**
    * The writes made by "admit" steps and by increments of counters, which count toward the rate
    * limits' share of the quota.
@@ -347,11 +348,12 @@ class TransactionView implements QueueView {
     this.writes.set(key, { ...this.writes.get(key)!, lease: ttl });
   }
 
-  delete(key: string): void {
+  /** `count` is the number of messages in the value that the transaction has put into the key. */
+  delete(key: string, count = 1): void {
     const message = this.level >= channelLevel && isChannelKey(key) && this.writes.get(key);
     if (message) {
       this.messages ??= new Map();
-      this.messages.set(key, message.value);
+      this.messages.set(key, { count, value: message.value });
     }
     this.#deletedKeys?.add(key);
     this.writes.set(key, null);
@@ -440,6 +442,10 @@ function runOperation(
     case "delete":
       if (!view.has(operation.key)) return { kind: "absent" };
       view.delete(operation.key);
+      return { kind: "deleted", revision };
+    case "publish":
+      put(operation.key, operation.value, noLease);
+      view.delete(operation.key, operation.count);
       return { kind: "deleted", revision };
     case "delete-range": {
       const keys = keysToDelete(view, operation, view.deletionBudget);
@@ -572,8 +578,9 @@ function changeBytes({ writes, messages, limits }: TransactionView): number {
   let bytes = writes.size * limits.changeHeaderBytes;
   for (const [key, write] of writes) bytes += key.length + (write?.value.length ?? 0);
   if (messages === null) return bytes;
-  for (const [key, value] of messages)
-    bytes += limits.changeHeaderBytes + key.length + value.length;
+  // A watch can get a put and a delete for each message. The last delete is among the writes.
+  for (const [key, { count, value }] of messages)
+    bytes += (2 * count - 1) * (limits.changeHeaderBytes + key.length) + value.length;
   return bytes;
 }
 
@@ -600,8 +607,10 @@ function commit(
   store.slices.add(writes.size, () => {
     const [key, write] = remaining.next().value!;
     const message = messages?.get(key);
-    if (message !== undefined)
-      putValue(store, key, message, { revision: writeRevision, lease: noLease });
+    if (message !== undefined) {
+      const joinedCount = message.count > 1 ? message.count : undefined;
+      putValue(store, key, message.value, { revision: writeRevision, lease: noLease, joinedCount });
+    }
     if (write === null) deleteKey(store, key, writeRevision);
     else putValue(store, key, write.value, { revision: writeRevision, lease: write.lease });
   });

@@ -92,10 +92,13 @@ const valueBytes = (part: Operation | Compare): number =>
 const valueUs = (part: Operation | Compare): number =>
   Math.floor(valueBytes(part) / prices.bytesPerUs);
 
+const callersBytesOf = (part: Operation | Compare): number =>
+  part.kind === "publish" ? part.count * overheadBytes.message : 0;
+
 /** Estimates the heap that a waiting call occupies, which does not include its values. */
 export function estimateHeapBytes(operation: Operation): number {
   const layersBytes = operation.kind === "txn" ? overheadBytes.transaction : 0;
-  const callersBytes = operation.kind === "publish" ? operation.count * overheadBytes.message : 0;
+  const callersBytes = sumOverParts(operation, callersBytesOf);
   return overheadBytes.call + layersBytes + callersBytes + sumOverParts(operation, heapBytesOf);
 }
 

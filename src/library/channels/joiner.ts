@@ -1,7 +1,7 @@
 /**
  * Joins the messages that a client publishes on one channel in one turn of the event loop, and
- * sends them as one write (operations/joined-messages.ts). Messages that are alone on their channels
- * share a transaction instead.
+ * sends them as one write (operations/joined-messages.ts). The writes of different channels share a
+ * transaction.
  *
  *     idle ──▶ collecting ◀──▶ asking
  *       ▲──────────┴─────────────┘
@@ -17,7 +17,7 @@
 import { assert } from "../../base/assert.ts";
 import { freeBytes } from "../../base/bytes.ts";
 import { addMs, type Millis } from "../../base/ids.ts";
-import { channelLevel, joiningLevel } from "../../machine/feature-level.ts";
+import { channelLevel, joiningLevel, publishStepLevel } from "../../machine/feature-level.ts";
 import {
   type Operation,
   putOperation,
@@ -162,14 +162,21 @@ export class MessageJoiner {
     if (writes.length === 0) return;
     this.#writes = [];
     this.#open.clear();
-    const isLevelLow = this.#calls.client.level < joiningLevel;
+    const { level } = this.#calls.client;
+    const isLevelLow = level < joiningLevel;
+    const hasPublishStep = level >= publishStepLevel;
     // A named key's rights can cover one channel but not another, and a denial is for a whole write.
     const mayGroup = writes.length > 1 && !isLevelLow && !this.#calls.usesNamedKey;
-    for (const group of mayGroup ? groupLoneMessages(writes) : writes.map((write) => [write])) {
+    const groups = mayGroup
+      ? groupWrites(writes, { hasPublishStep })
+      : writes.map((write) => [write]);
+    for (const group of groups) {
       const write = group.at(-1)!;
       const { key, messages, results } = write;
       if (group.length > 1) {
-        const steps = group.flatMap((one) => stepsOf(one.key, one.messages[0]!));
+        const steps = hasPublishStep
+          ? group.map(toPublication)
+          : group.flatMap((one) => stepsOf(one.key, one.messages[0]!));
         this.#send(
           asTransaction(steps),
           write,
@@ -178,11 +185,7 @@ export class MessageJoiner {
       } else if (write.mayBeSplit && isLevelLow)
         for (const [at, message] of messages.entries())
           this.#send(asTransaction(stepsOf(key, message)), write, [results[at]!]);
-      else {
-        this.#send({ kind: "publish", key, ...joinMessages(messages) }, write, results);
-        // A lone message is the write's value, and several have been copied into it.
-        if (messages.length > 1) messages.forEach(freeBytes);
-      }
+      else this.#send(toPublication(write), write, results);
     }
   };
 
@@ -206,30 +209,48 @@ const sharesLimits = (write: Write, options: CallOptions, now: Millis | null): b
   (now ?? 0) - (write.firstAt ?? 0) <= extensionMsMax;
 
 /**
- * Groups consecutive writes that have one message each, within the limits of a joined write. A group
- * becomes a transaction, which can hold only one message for each channel.
+ * Groups consecutive writes within the limits of a joined write. A group becomes a transaction, which
+ * can hold only one write for each channel. Without the "publish" step, that write must have only one
+ * message.
  */
-function groupLoneMessages(writes: readonly Write[]): Write[][] {
+function groupWrites(
+  writes: readonly Write[],
+  { hasPublishStep }: { readonly hasPublishStep: boolean },
+): Write[][] {
+  const canBeStep = ({ messages }: Write): boolean => hasPublishStep || messages.length === 1;
   const groups: Write[][] = [];
   const keys = new Set<string>();
-  let bytes = 0;
+  let total = { messages: 0, bytes: 0 };
   for (const write of writes) {
     const group = groups.at(-1) ?? [];
     const [first] = group;
-    const size = write.key.length + write.bytes;
-    const fits = keys.size < joinLimits.messagesMax && bytes + size <= joinLimits.bytesMax;
-    const areLone = write.messages.length === 1 && first?.messages.length === 1;
-    if (areLone && fits && !keys.has(write.key) && sharesLimits(first, write.options, write.lastAt))
+    const messages = write.messages.length;
+    const bytes = messages * write.key.length + write.bytes;
+    total = { messages: total.messages + messages, bytes: total.bytes + bytes };
+    const fits = total.messages <= joinLimits.messagesMax && total.bytes <= joinLimits.bytesMax;
+    const areSteps = first !== undefined && canBeStep(first) && canBeStep(write);
+    if (
+      areSteps &&
+      fits &&
+      !keys.has(write.key) &&
+      sharesLimits(first, write.options, write.lastAt)
+    )
       group.push(write);
     else {
       groups.push([write]);
       keys.clear();
-      bytes = 0;
+      total = { messages, bytes };
     }
     keys.add(write.key);
-    bytes += size;
   }
   return groups;
+}
+
+function toPublication({ key, messages }: Write): TxnOperation {
+  const joined = joinMessages(messages);
+  // A lone message is the write's value, and several have been copied into it.
+  if (messages.length > 1) messages.forEach(freeBytes);
+  return { kind: "publish", key, ...joined };
 }
 
 const stepsOf = (key: string, message: Uint8Array): TxnOperation[] => [

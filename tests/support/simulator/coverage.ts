@@ -149,6 +149,7 @@ export const coverageCounters = {
   "writes-above-quota":
     "writes that were accepted above the quota, because they do not grow the store",
   messages: "messages published on a channel",
+  "joined-steps": "steps of transactions that published several messages",
   "joined-writes": "writes that joined several messages",
   "joined-writes-watched": "joined writes that a watch received whole",
   "watches-resumed-in-a-joined-write": "watches resumed at a cursor between joined messages",

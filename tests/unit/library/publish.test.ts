@@ -31,22 +31,25 @@ test("a new client's first burst is joined, up to 256 messages or 100 KiB in a w
   expect(await sizesOf(() => [1, 200_000, 1, 1].map(sized))).toEqual([1, 1, 2]);
 });
 
-test("each channel has its own write, which a namespace shares", async () => {
+test("a channel's messages are joined, even if some come through a namespace", async () => {
   const inside = t.boat.namespace("rooms/");
   const work = () => [
     t.boat.publish("rooms/a", "1"),
     t.boat.publish("rooms/b", "2"),
     inside.publish("a", "3"),
   ];
-  expect(await writesOf(work)).toEqual([["1", "3"], ["2"]]);
+  expect(await writesOf(work)).toEqual([["1", "3", "2"]]);
 });
 
-test("messages that are alone on their channels share a write, within the same limits", async () => {
+test("the messages of different channels share a write, within the same limits", async () => {
   const spread = (count, length, options = {}) =>
     times(count, (at) => t.boat.publish(`rooms/${at}`, "x".repeat(length), options));
   expect(await sizesOf(() => spread(300, 1))).toEqual([256, 44]);
   expect(await sizesOf(() => spread(12, 10_000))).toEqual([10, 2]);
-  expect(await sizesOf(() => [...publishAll("12"), ...spread(2, 1)])).toEqual([2, 2]);
+  expect(await sizesOf(() => [...publishAll("12"), ...spread(2, 1)])).toEqual([4]);
+  const pairs = () => [...spread(1000, 1), ...spread(1000, 1)];
+  expect(await sizesOf(pairs)).toEqual([...times(7, () => 256), 208]);
+  expect(await sizesOf(() => [...spread(6, 10_000), ...spread(6, 10_000)])).toEqual([10, 2]);
   const timed = () => publishAll("1", { timeoutMs: 9000 });
   expect(await sizesOf(() => [...spread(2, 1), ...timed()])).toEqual([2, 1]);
 });
@@ -85,6 +88,23 @@ test("a call that follows a new client's burst does not pass it either", async (
     await t.boat.put("state", "put");
   };
   expect((await writesOf(() => [...publishAll("12"), later()])).flat()).toEqual(["1", "2", "put"]);
+});
+
+test("at level 11, only the channels with one message share a write", async () => {
+  await t.restart({ prepare: (server) => server.changeRelease(featureLevel(11)) });
+  const lone = () => ["a", "b"].map((channel) => t.boat.publish(channel, ""));
+  expect(await sizesOf(() => [...publishAll("12"), ...lone()])).toEqual([2, 2]);
+});
+
+test("subscribers get each message of a write with several channels, in order", async () => {
+  const [all, one] = [[], []];
+  await t.other.subscribe({ prefix: "rooms/" }, (message) => all.push(message.text()));
+  await t.other.subscribe("rooms/b", (message) => one.push(message.text()));
+  await Promise.all(
+    ["a1", "b1", "c1", "b2", "a2"].map((text) => t.boat.publish(`rooms/${text[0]}`, text)),
+  );
+  await t.cluster.advance(100);
+  expect([all.join(), one.join()]).toEqual(["a1,a2,b1,b2,c1", "b1,b2"]);
 });
 
 test("below level 11, each message is a write", async () => {

@@ -123,6 +123,28 @@ test("joined messages are two changes, which a watcher gets whole or split, even
   expect(levelOfOperation(publish(1))).toBe(11);
 });
 
+test("at level 12, a transaction publishes on several channels in one revision", () => {
+  const bench = new SessionStore();
+  const onChannel = (name, operation) => ({ ...operation, key: channelKeyOf(`${name}`) });
+  const steps = txn(publish(3, 5), onChannel("rooms", publish(7)));
+  expect(levelOfOperation(steps)).toBe(12);
+  bench.write(steps);
+  for (const _ of ["before", "after"]) {
+    expect(lastPart(bench).lengths).toEqual([3, null, 5, null, 7, null]);
+    expect([lastPart(bench, true).lengths, bench.store.keys.size]).toEqual([
+      [12, null, 7, null],
+      0,
+    ]);
+    bench.restart();
+  }
+  // A later step replaces the messages, and must not inherit their count.
+  bench.write(txn(publish(3, 5), put(key, 2), remove(key)));
+  expect(lastPart(bench).lengths).toEqual([2, null]);
+  const full = publish(...new Array(joinLimits.messagesMax).fill(0));
+  const flood = txn(...Array.from({ length: 1000 }, (_, name) => onChannel(name, full)));
+  expect(bench.write(flood)).toEqual({ kind: "range-too-large" });
+});
+
 test("no message or value passes for joined messages, whatever its bytes and its key's past", () => {
   const [bench, { value }] = [new SessionStore(), publish(1, 2)];
   const write = { ...put(key, 0), value };
@@ -156,7 +178,8 @@ test("a node decodes only well-formed messages of a channel, within the limits",
     { ...publish(1), count: 0 },
     { ...publish(3), count: 2 },
     { ...publish(1), count: 2, value: Uint8Array.of(2, 0, 0, 0, 7) },
-    txn(publish(1)),
+    txn({ ...publish(3), count: 2 }),
+    txn({ ...publish(1), key: "news" }),
   ];
   expect(valid.map(isAccepted)).not.toContain(false);
   expect(invalid.map(isAccepted)).not.toContain(true);

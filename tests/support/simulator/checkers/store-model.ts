@@ -1310,7 +1310,9 @@ export class StoreModel {
       const value = transaction.lastPuts.get(key);
       if (write === null && value !== undefined && this.level >= 9 && isChannelKey(key)) {
         this.#change(index, key, { value, lease: 0 });
-        this.#coverage.add("messages");
+        const count = transaction.joinedCounts.get(key);
+        if (count !== undefined) this.#joinedCounts.set(this.#changes.at(-1)!, count);
+        this.#coverage.add(count === undefined ? "messages" : "joined-steps");
       }
       if (write !== null || this.#valueAt(key, index) !== null) this.#change(index, key, write);
     }
@@ -1490,6 +1492,8 @@ class TransactionModel {
   readonly writes = new Map<string, ModelWrite | null>();
   /** The last value that the transaction has put into each key. */
   readonly lastPuts = new Map<string, Uint8Array>();
+  /** The number of messages in that value, if it has several. */
+  readonly joinedCounts = new Map<string, number>();
   readonly sums = new Map<string, ModelWrite>();
   /** The leases that the transaction creates. Writes with the same TTL share one lease. */
   readonly newLeases: { id: LeaseId; created: NewLease; isShared: boolean }[] = [];
@@ -1565,6 +1569,7 @@ class TransactionModel {
       created === undefined ? this.#store.expiryOf(lease) : this.#store.expiryOfNew(created);
     this.writes.set(key, { value, lease, ...expiry });
     this.lastPuts.set(key, value);
+    this.joinedCounts.delete(key);
   }
 
   #apply(operation: Exclude<TxnOperation, Transaction>): TxnOperationReply | Refused["reason"] {
@@ -1618,6 +1623,12 @@ class TransactionModel {
         this.#put(key, value, lease);
         return { kind: "incremented", revision, value: Number(result) };
       }
+      case "publish":
+        assert(this.#store.level >= 12, "a transaction has such steps only at level 12");
+        this.#put(key, operation.value, 0);
+        if (operation.count > 1) this.joinedCounts.set(key, operation.count);
+        this.writes.set(key, null);
+        return { kind: "deleted", revision };
       case "delete":
         if (held === null) return { kind: "absent" };
         this.writes.set(key, null);

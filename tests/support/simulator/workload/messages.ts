@@ -2,14 +2,21 @@
 import { encodeUtf8 } from "../../../../src/base/bytes.ts";
 import type { Random } from "../../../../src/base/random.ts";
 import { channelKeyOf } from "../../../../src/operations/channel-keys.ts";
-import type { Operation } from "../../../../src/operations/command.ts";
+import type { Operation, TxnOperation } from "../../../../src/operations/command.ts";
 import { joinMessages } from "../../../../src/operations/joined-messages.ts";
 import { pick } from "../../../../src/simulator/distributions.ts";
 
 /** The runs with caches also leave ordinary values in the key of "news". */
 const channels = ["news", "news", "rooms"];
 
-export function drawPublication(random: Random): Operation {
+export function drawPublication(random: Random, level: number): Operation {
+  const first = drawStep(random);
+  if (level < 12 || random.below(2) === 0) return first;
+  const success = [first, drawStep(random), drawStep(random)];
+  return { kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] };
+}
+
+function drawStep(random: Random): TxnOperation {
   const messages = Array.from({ length: pick(random, [1, 2, 3, 7]) }, () =>
     encodeUtf8(`${random.below(1e6)}`.repeat(pick(random, [0, 1, 1, 30]))),
   );

@@ -136,7 +136,7 @@ export class RequestGenerator {
     const linearizable = (operation: Operation) =>
       ({ operation, consistency: "linearizable" }) as const;
     if (this.#world.storeModel.level >= 11 && this.#messageRandom.below(12) === 0)
-      return linearizable(drawPublication(this.#messageRandom));
+      return linearizable(drawPublication(this.#messageRandom, this.#world.storeModel.level));
     const usesCaches = caches.startsEarly || this.#world.storeModel.hasCaches;
     if (usesCaches && this.#cacheRandom.below(100) < caches.percent) {
       const consistency = pick(this.#cacheRandom, ["linearizable", "anywhere"] as const);
