@@ -124,7 +124,7 @@ function describeFailure(error: unknown): string {
   if (partial?.hasChanged === true)
     return `${reason}. The action stopped partway: ${partial.done}. Check the result before you try again.`;
   return mayBeApplied(error)
-    ? `${reason}. The change may have been applied, or may still be. Check the result before you try again.`
+    ? `${reason}. The change may have been applied, or may still be.`
     : `${reason}. Nothing was changed.`;
 }
 

@@ -116,7 +116,7 @@ describe.skipIf(lacksChromium())("the web UI", () => {
       [allowed, isCut] = [cutAfter, false];
       await answer(action);
       const text = await message(
-        /No leader|jobs? (cancelled|discarded|returned to the queue)\.|^Removed/,
+        /No leader|jobs? (cancelled|discarded|returned to the queue)\.|Removed the/,
       );
       const isChanged = !Bun.deepEquals(before, await counts());
       expect([text, text.includes("Nothing was changed")]).toEqual([text, !isChanged]);

@@ -17,7 +17,7 @@ import { formatCount, formatKey, toKey, upperFirst } from "../../format.ts";
 import { requireConfirmation, useAction } from "../controls.tsx";
 import { report } from "../messages.tsx";
 import { navigate, route } from "../route.ts";
-import { adminOf } from "./queue-access.tsx";
+import { adminOf, subjectOfQueue } from "./queue-access.tsx";
 
 export const doneTexts = {
   cancel: "cancelled",
@@ -68,12 +68,15 @@ export function BulkActions(props: {
               ),
               ...questions[call],
             }),
-          onProgress: (count) => report(`${formatCount(count, "job")} ${done} so far …`),
+          onProgress: (count) =>
+            report(`${formatCount(count, "job")} ${done} so far …`, {
+              subject: subjectOfQueue(queue),
+            }),
         },
       );
       if (result.asked === 0) throw new Error("no jobs match");
       return `${describeConfirmed(result, done)}.`;
-    });
+    }, subjectOfQueue(queue));
   const calls = (["retry", "discard", "cancel"] as const).filter((call) =>
     selectableStates[call].includes(state),
   );

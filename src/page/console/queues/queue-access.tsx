@@ -19,6 +19,7 @@ import {
 import { fullnessOf, labelOfQueue } from "../../../library/queue/queue-texts.ts";
 import type { ReadOperation } from "../../../operations/command.ts";
 import { queuePrefixOf } from "../../../operations/queues/names-in-keys.ts";
+import type { Subject } from "../../components/subject.tsx";
 import { formatDateTime, formatSpan, toKey } from "../../format.ts";
 import { CountHistory } from "../../model/count-history.ts";
 import type { Read } from "../../model/reader.ts";
@@ -55,6 +56,8 @@ export const explainRejection =
     await admin.explainFullStore(error, clusterFlags);
     throw error;
   };
+
+export const subjectOfQueue = (queue: string): Subject => ({ label: "queue", name: toKey(queue) });
 
 export const canChange = (queue: string): boolean => canWrite(toKey(queuePrefixOf(queue)));
 

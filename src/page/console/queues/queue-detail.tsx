@@ -45,6 +45,7 @@ import {
   readerOf,
   readSummary,
   type ShownQueue,
+  subjectOfQueue,
   togglePause,
 } from "./queue-access.tsx";
 
@@ -74,6 +75,7 @@ export function QueueDetail({ name }: { readonly name: string }) {
         ? "The queue was resumed."
         : "The queue is paused. Running jobs are allowed to finish.";
     });
+  const subject = subjectOfQueue(name);
   const remove = () =>
     run(async () => {
       const result = await adminOf(name).removeConfirmed({
@@ -87,13 +89,13 @@ export function QueueDetail({ name }: { readonly name: string }) {
             text: "This deletes its jobs, schedules, limits and pauses. If an application adds or changes a job before you answer, that job and the queue are kept.",
             action: "Remove the queue",
           }),
-        onProgress: (count) => report(`${formatCount(count, "job")} deleted so far …`),
+        onProgress: (count) => report(`${formatCount(count, "job")} deleted so far …`, { subject }),
       });
       if (result.isRemoved) return `Removed the queue and ${formatCount(result.changed, "job")}.`;
       const kept = "The queue was not removed, because it may have changed after the question.";
-      report(`${kept} ${describePartialRemoval(result)}.`, { isError: true });
+      report(`${kept} ${describePartialRemoval(result)}.`, { isError: true, subject });
       return null;
-    });
+    }, subject);
   const { find, from, earlier } = route.value;
   const samples = countHistory().of(name);
   return (
