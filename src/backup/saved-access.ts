@@ -58,7 +58,7 @@ export const hasAccessRules = ({ roles, users, keys }: SavedAccess): boolean =>
 /** Returns the warning for a restore into another store, if the backup lacks the access rules. */
 export function missingAccessWarning(saved: SavedAccess | null): string | null {
   if (saved === null)
-    return "the backup contains no etcd users or named keys because the release that wrote it did not save them; if the cluster had any, add them again, and enable etcd authentication before that port is used";
+    return "the backup contains no etcd users or named keys, because its access file is gone or the release that wrote it did not save them; if the cluster had any, add them again, and enable etcd authentication before that port is used";
   if (saved.isComplete) return null;
   return "the backup contains no etcd users or named keys because it ran without an operator key; if the cluster had any, add them again";
 }

@@ -25,11 +25,14 @@ export class MissingRecipientError extends BackupKeyError {
   constructor(path: string, counts: { readonly saved: number; readonly given: number }) {
     super({
       code: "backup-key-missing",
-      message: `${path} is encrypted for ${counts.saved} keys, but this backup only for ${counts.given}`,
+      message:
+        counts.saved > counts.given
+          ? `${path} is encrypted for ${counts.saved} keys, but this backup only for ${counts.given}`
+          : `${path} is encrypted for a recipient that this backup does not have`,
       reason: "a recovery key could no longer restore the latest state",
       suggestions: [
         "give every backup of this target the same --backup-recipient",
-        "to remove a recipient, use another folder or prefix",
+        "to remove or replace a recipient, use another folder or prefix",
       ],
       exitCode: exitCodes.usage,
     });

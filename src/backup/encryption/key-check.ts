@@ -3,6 +3,7 @@ import { DamagedBackupError } from "../backup-file.ts";
 import type { BackupFile, Catalog } from "../catalog.ts";
 import { type BackupTarget, TargetError } from "../target.ts";
 import { BackupKeyError } from "./errors.ts";
+import { fingerprintOf } from "./key-file.ts";
 import type { Recipients } from "./recipients.ts";
 
 /** The number of unreadable files after which `checkKey` gives up. */
@@ -49,6 +50,33 @@ export async function countOtherRecipients(
   if (!file.isEncrypted) return 0;
   const recipients = (await readHeader(target, file))?.recipients;
   return !recipients || recipients.fingerprint === target.key.fingerprint ? null : recipients.count;
+}
+
+/**
+ * Returns true if the file is encrypted for one of the target's keys, and also for a recipient that
+ * the target does not have. A header names no recipients, so the possible sets are compared with its
+ * fingerprint.
+ */
+export async function hasUnknownRecipient(
+  target: BackupTarget,
+  file: BackupFile,
+): Promise<boolean> {
+  const header = await readHeader(target, file);
+  if (!target.key || header?.keyError !== null || !header.recipients?.fingerprint) return false;
+  const { fingerprint, count } = header.recipients;
+  const { ownRecipients, recipients } = target.key;
+  // A recovery key in the key file means that the main key is lost, and is dropped on purpose.
+  if (recipients.slice(1).some((recipient) => ownRecipients.includes(recipient))) return false;
+  return !ownRecipients.some((own) =>
+    subsetsOf(recipients, count - 1).some((rest) => fingerprintOf([own, ...rest]) === fingerprint),
+  );
+}
+
+function* subsetsOf(items: readonly string[], size: number): Generator<readonly string[], void> {
+  if (size === 0) yield [];
+  else
+    for (let at = 0; at + size <= items.length; at++)
+      for (const rest of subsetsOf(items.slice(at + 1), size - 1)) yield [items[at]!, ...rest];
 }
 
 export const isForOtherKeys = async (target: BackupTarget, file: BackupFile): Promise<boolean> =>

@@ -24,6 +24,8 @@ export type BackupKey = {
   readonly source: string;
   /** The private keys, which age calls identities. */
   readonly identities: readonly string[];
+  /** The public keys of `identities`. */
+  readonly ownRecipients: readonly string[];
   /** The public keys that new files are encrypted for. */
   readonly recipients: readonly string[];
   /** Identifies the set of recipients without revealing them. */
@@ -116,9 +118,8 @@ async function createKey(
 ): Promise<BackupKey> {
   const age = await loadAge();
   for (const recipient of otherRecipients) await checkRecipient(age, recipient);
-  const own = await age.identityToRecipient(identities[0]!);
-  const recipients = [...new Set([own, ...otherRecipients])];
-  const hash = createHash("sha256").update(recipients.toSorted().join());
+  const ownRecipients = await Promise.all(identities.map((one) => age.identityToRecipient(one)));
+  const recipients = [...new Set([ownRecipients[0]!, ...otherRecipients])];
   const postQuantumCount = recipients.filter((one) => /^age1(?:tag)?pq1/.test(one)).length;
   const warnings = [
     ...(skipsFirstKey
@@ -130,9 +131,12 @@ async function createKey(
       ? [mixedKeyTypesWarning]
       : []),
   ];
-  const fingerprint = hash.digest("hex").slice(0, 16);
-  return { age, source, identities, recipients, fingerprint, warnings };
+  const fingerprint = fingerprintOf(recipients);
+  return { age, source, identities, ownRecipients, recipients, fingerprint, warnings };
 }
+
+export const fingerprintOf = (recipients: readonly string[]): string =>
+  createHash("sha256").update(recipients.toSorted().join()).digest("hex").slice(0, 16);
 
 function readKeyFile(path: string): string {
   if (hideKeys(path) !== path)

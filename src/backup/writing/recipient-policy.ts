@@ -1,12 +1,16 @@
 /**
  * Makes sure that every key for which a backup is encrypted (a recipient) can restore the latest
- * state. If the target's files have more recipients, the backup stops. If they have other ones, the
- * policy asks for a full copy.
+ * state. If the backup would drop a recipient of the target's files, it stops. After any other change
+ * of keys, the policy asks for a full copy.
  */
 import type { Revision } from "../../base/ids.ts";
 import type { BackupFile, Catalog } from "../catalog.ts";
 import { MissingRecipientError } from "../encryption/errors.ts";
-import { countOtherRecipients, hasOtherRecipients } from "../encryption/key-check.ts";
+import {
+  countOtherRecipients,
+  hasOtherRecipients,
+  hasUnknownRecipient,
+} from "../encryption/key-check.ts";
 import type { BackupTarget } from "../target.ts";
 import type { BackupEvent } from "./events.ts";
 
@@ -23,14 +27,14 @@ type BackupView = {
   readonly report: (event: BackupEvent) => void;
 };
 
-/** Like `countOtherRecipients`, but throws if the file has more recipients than the target's key. */
+/** Like `countOtherRecipients`, but throws if the target's key lacks one of the file's recipients. */
 export async function checkRecipientCount(
   target: BackupTarget,
   file: BackupFile,
 ): Promise<number | null> {
   const saved = await countOtherRecipients(target, file);
   const given = target.encryption.recipientCount;
-  if (saved !== null && saved > given)
+  if (saved !== null && (saved > given || (await hasUnknownRecipient(target, file))))
     throw new MissingRecipientError(target.pathOf(file.name), { saved, given });
   return saved;
 }

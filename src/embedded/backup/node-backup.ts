@@ -486,6 +486,6 @@ function withAdvice(error: unknown): string {
   if (error instanceof OtherStoreError)
     return `${error.message}; use another target, or open an empty folder with \`restoreIfEmpty\``;
   if (error instanceof MissingRecipientError)
-    return `${error.message}; pass the same \`backupRecipients\` everywhere, or use another target to remove a recipient`;
+    return `${error.message}; pass the same \`backupRecipients\` everywhere, or use another target to remove or replace a recipient`;
   return errorMessage(error);
 }

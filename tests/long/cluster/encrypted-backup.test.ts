@@ -163,15 +163,13 @@ test("the key can come from a variable, and every output says how the backup is 
   expect([fewer.exit, fewer.stderr]).toEqual([2, expect.stringContaining("only for 1")]);
   expect(contentsOf("variable")).toEqual(before);
   const third = await run("cluster backup-key third");
-  expect(await stdoutOf(`cluster backup variable --backup-recipient ${third}`)).toMatch(
-    /^\S+ {2}the backup is encrypted for 2 keys\n/,
+  const swapped = await withKey(`cluster backup variable --backup-recipient ${third}`).result;
+  expect([swapped.exit, swapped.stderr]).toEqual([2, expect.stringContaining("does not have")]);
+  expect(contentsOf("variable")).toEqual(before);
+  expect(await stdoutOf(`${backup} --backup-recipient ${third}`)).toMatch(
+    /^\S+ {2}the backup is encrypted for 3 keys\n/,
   );
-  const refused = await withKey("cluster restore variable --verify --backup-key-file second")
-    .result;
-  expect([refused.exit, refused.stdout]).toEqual([
-    2,
-    expect.stringMatching(/^cannot restore the latest state$/m),
-  ]);
+  await run("cluster restore variable --verify --backup-key-file second");
   await run("client del extra", source);
 
   const plain = await startWith({ RUSTY_BOAT_BACKUP_KEY: "" }, "cluster backup plain").result;

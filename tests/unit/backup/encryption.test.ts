@@ -447,6 +447,27 @@ test("a backup with fewer recipients writes and deletes nothing, until it has th
   await run("once", a);
 });
 
+const [publicC, publicD] = await Promise.all(
+  ["c", "d"].map((name) => createKeyFile(pathOf(name), "today")),
+);
+test.each([
+  ["replaces the recovery key", "a", [publicC], "backup-key-missing"],
+  ["replaces it by two", "a", [publicC, publicD], "backup-key-missing"],
+  ["replaces it during a change of keys", "ca", [publicD], "backup-key-missing"],
+  ["adds a recipient", "a", [publicC, publicB], undefined],
+  ["changes the main key", "ca", [publicB], undefined],
+  ["changes the main key, and adds a recipient", "ca", [publicD, publicB], undefined],
+  ["replaces a lost main key", "cb", [publicB], undefined],
+])("the recovery key keeps the latest state if a backup %s", async (_, names, recipients, code) => {
+  const { put, run, restore } = await keyedWorld();
+  await put("k", "1");
+  await run("once", aWithRecovery);
+  await put("k", "2");
+  const key = await readBackupKey(fileWith([...names].map(textOf).join("")), recipients);
+  expect(await codeOf(run("once", key))).toBe(code);
+  expect(await restore(b)).toBe(code === undefined ? "k=2" : "k=1");
+});
+
 test("a recipient that only the access file still has is not dropped", async () => {
   const { run, copyAsOldRelease } = await keyedWorld();
   await run("once", aWithRecovery);
@@ -505,12 +526,11 @@ test("an access file for other keys blocks a recovery key until it is moved away
   expect(await verify(b)).toMatchObject({ problems: [], restoresLatest: true });
 });
 
-const publicC = await createKeyFile(pathOf("c"), "today");
 const aWithC = await readBackupKey(pathOf("a"), [publicC]);
 
 test.each([
   ["a new first key", await readBackupKey(fileWith(textOf("b") + textOf("a")), [publicC]), aWithC],
-  ["another recipient", aWithRecovery, aWithC],
+  ["an added recipient", aWithRecovery, a],
 ])("a single copy for %s rewrites the access file", async (_, key, before) => {
   const { run, keyed } = await keyedWorld();
   await run("once", before);
@@ -549,7 +569,7 @@ test("a copy for as many other keys is followed only when the backup's own copy 
   const dueAtMs = backup.catalog.fulls[0].timeMs + backupLimits.fullMs;
   for (const value of ["2", "3"]) {
     await put("k", value);
-    await run("once", aWithC);
+    await run("once", await readBackupKey(fileWith(textOf("c") + textOf("a")), [publicB]));
     await backup.list(target);
   }
   nowMs = dueAtMs - 1;
@@ -675,7 +695,7 @@ for (const ending of [".full.age", ".changes.age"]) {
     await put("k", "2");
     await run("catchUp", aWithRecovery);
     const [name] = names(ending);
-    files.set(name, await bytesOf(encrypt(aWithC, decrypt(a, [files.get(name)], { path: name }))));
+    files.set(name, await bytesOf(encrypt(a, decrypt(a, [files.get(name)], { path: name }))));
     await run("catchUp", aWithRecovery);
     expect(names(".full.age")).toHaveLength(2);
   });
