@@ -123,7 +123,7 @@ test("an export under load is a consistent snapshot, and can be imported into an
     expect({ exit: imported.exit, stderr: imported.stderr }).toEqual({ exit: 0, stderr: "" });
     const second = await runExecutable(["client", "export", ...target]);
     const withoutRevisions = (text: string) =>
-      text.replaceAll(/"(revision|rev|index)":\d+|"checksum":"\w+"/g, "");
+      text.replaceAll(/"(revision|rev|index)":\d+|"(checksum|store)":"\w+"/g, "");
     expect(withoutRevisions(second.stdout)).toBe(withoutRevisions(exported.stdout));
   } finally {
     await other.destroy();

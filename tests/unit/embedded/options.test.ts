@@ -122,7 +122,10 @@ test("messages that an embedded node can produce mention a CLI flag only as part
   const bare: string[] = [];
   for (const file of new Bun.Glob(`{${folders}}/**/*.ts`).scanSync(root)) {
     if (file === join("embedded", "errors.ts")) continue;
-    for (const line of (await Bun.file(join(root, file)).text()).split("\n")) {
+    // Only `client import` runs this code.
+    if (file.startsWith(join("backup", "import"))) continue;
+    const source = await Bun.file(join(root, file)).text();
+    for (const line of source.replaceAll("commandLine:\n", "commandLine:").split("\n")) {
       if (/^\s*(\/?\*|\/\/)|\b(command|commandLine|flags):/.test(line)) continue;
       for (const [, quoted, template] of line.matchAll(/"([^"]*)"|`((?:\\`|[^`])*)`/g)) {
         // Quotes in an interpolation belong to the code. In a message, they would mark a user's text.

@@ -370,10 +370,7 @@ function formatReport({
   const hasRescued = candidates.some((one) => one.kind === "readable" && one.isRescued);
   if (isRejected)
     lines.push(`node${source.node} was rejected: this log does not contain its cluster's writes`);
-  else
-    lines.push(
-      ...formatLoss(loss, { folder, last: best.last.index, isOutdated, isAlone, hasRescued }),
-    );
+  else lines.push(...formatLoss(loss, { last: best.last.index, isOutdated, isAlone, hasRescued }));
   const notices = [...rescueNotices(folder), ...siblingNotices(folder)];
   lines.push(...notices.map((notice) => `warning: ${notice}`));
   if (created === null) {
@@ -446,13 +443,11 @@ function formatCandidate(candidate: JournalCandidate): string {
 function formatLoss(
   { hasMajority, committed, lost, uncertain }: DataLoss,
   {
-    folder,
     last,
     isOutdated,
     isAlone,
     hasRescued,
   }: {
-    readonly folder: string;
     readonly last: number;
     readonly isOutdated: boolean;
     readonly isAlone: boolean;
@@ -468,7 +463,7 @@ function formatLoss(
     if (!isOutdated)
       lines.push("a majority of the logs is readable, so no acknowledged write is lost");
     lines.push(
-      `recovery is not necessary: start these nodes as before, with \`node\`, \`open\` or \`rusty-boat cluster up --data ${shellQuote(folder)}\``,
+      "recovery is not necessary if these nodes can start as before, in their own folders",
     );
   } else if (isAlone) {
     lines.push(
