@@ -113,7 +113,7 @@ describe.skipIf(lacks("Go and the module github.com/flynn/noise", built.kind ===
         node.receive(bytes(fields, await go("write", "")));
         const respond = node.sent.pop();
         expect(respond).toEqual(withMac(respond.subarray(0, -16)));
-        expect(await go("read", respond.subarray(10, -16))).toEqual(bytes("19"));
+        expect(await go("read", respond.subarray(10, -16))).toEqual(bytes("00"));
         const id = cookie.subarray(0, 6);
         node.receive(await seal(id, confirm, 1, bytes("00", "0200", "090000000000")));
         expect(await unseal(accepted, node.sent.pop())).toEqual(bytes(""));
@@ -141,13 +141,13 @@ describe.skipIf(lacks("Go and the module github.com/flynn/noise", built.kind ===
         const nonce = node.sent.pop().subarray(5, 21);
         const cookie = bytes(randomBytes(10), Buffer.from("Noise1"));
         const identity = bytes("050000000000", "0200", "090000000000");
-        node.receive(withMac(bytes("524201f1", nonce, cookie, identity)));
+        node.receive(withMac(bytes("524201f5", nonce, cookie, identity)));
         const initiate = node.sent.pop();
         await go("start", "responder", bytes(identity, initiate.subarray(0, -48)), psk);
         expect(await go("read", initiate.subarray(-48))).toEqual(bytes(""));
         const id = cookie.subarray(0, 6);
         node.receive(withMac(bytes("524201fa", id, await go("write", "00"))));
-        expect(await unseal(confirm, node.sent[0])).toEqual(bytes("01", "0100", "070000000000"));
+        expect(await unseal(confirm, node.sent[0])).toEqual(bytes("00", "0100", "070000000000"));
         expect(await unseal(heartbeat, node.sent[1])).toEqual(bytes("2a"));
         await exchangeHeartbeats(node, id);
       }

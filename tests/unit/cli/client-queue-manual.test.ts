@@ -4,7 +4,6 @@ import { getStoredJob } from "../../../src/library/queue/job-lookup.ts";
 import { parseDataText } from "../../../src/library/queue/job-text.ts";
 import { keysOfQueue } from "../../../src/library/queue/jobs.ts";
 import { retryWithData, runSchedule } from "../../../src/library/queue/manual-jobs.ts";
-import { systemRandom } from "../../../src/platform/system.ts";
 import { collect, none, useWarnings } from "../library/jobs/support.ts";
 import { gate, useBench } from "../library/recipe-support.ts";
 import { queueCommands } from "./queue-support.ts";
@@ -70,9 +69,11 @@ test("unlike `run`, the library's `add` ignores a schedule's `overlap`", async (
 test("a manual run survives a rewrite of its schedule, but not its removal", async () => {
   const queue = t.boat.queue("q");
   await queue.repeat("s", 1, hourly);
+  let runs = 0;
   const runDuring = async (change) => {
     const root = { get: (key) => t.boat.get(key).finally(change), txn: (one) => t.boat.txn(one) };
-    return (await runSchedule({ root, unixMs: () => 0, random: systemRandom() }, keys, "s")).kind;
+    return (await runSchedule({ root, unixMs: () => 0 }, keys, { name: "s", suffix: `${++runs}` }))
+      .kind;
   };
   expect(await runDuring(() => queue.repeat("s", 2, hourly))).toBe("added");
   expect(await runDuring(() => queue.removeSchedule("s"))).toBe("no-schedule");

@@ -90,7 +90,7 @@ posixTest(
       const holder = await findServingProcess(place, AbortSignal.timeout(60_000));
       return holder.kind === "serving" ? holder.frames : null;
     });
-    guest.sendMessage({});
+    guest.sendMessage({ supportedLevel: previousReleaseLevel });
     await using boat = await opening;
     expect(warnings).toEqual([
       expect.stringContaining("a process running an earlier release is using it"),
