@@ -79,7 +79,7 @@ test("the lockfile has a checksum for every package and no registry URLs", () =>
 
 test("the root package.json exports every entry point of the library", () => {
   const entries = Object.keys(entryPoints);
-  expect(Object.keys(manifest.exports)).toEqual([...entries, "./package.json"]);
+  expect(Object.keys(manifest.exports)).toEqual([...entries, "./internal", "./package.json"]);
   expect(Object.keys(manifest.typesVersions["*"])).toEqual(
     entries.slice(1).map((entry) => entry.slice(2)),
   );
