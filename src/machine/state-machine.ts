@@ -10,6 +10,7 @@
 import type { FeatureLevel, LogIndex, Millis } from "../base/ids.ts";
 import type { Configuration, Entry } from "../raft/types.ts";
 import type { MachineAccess } from "./access.ts";
+import type { Claim, MachineClaims } from "./claims.ts";
 import type { MachineWindows } from "./read-windows.ts";
 import type { SessionId } from "./sessions.ts";
 
@@ -81,6 +82,8 @@ export interface StateMachine<Command = unknown, Query = unknown, Reply = unknow
   readonly work?: MachineWork<Command, Query>;
   /** Lets clients serve reads from their own memory. If omitted, no reply is ever held. */
   readonly windows?: MachineWindows<Query, Reply>;
+  /** Lets the leader keep empty claims out of the log. Required if a proposal can have a `claim`. */
+  readonly claims?: MachineClaims<Command, Reply>;
 }
 
 /** The log index and cluster time of the entry being applied. */
@@ -144,6 +147,8 @@ export type Proposal<Command> = WriteId & {
    * a command could slip past the new restriction.
    */
   readonly restrictsCallers?: boolean;
+  /** Set if the command is a claim (claims.ts). */
+  readonly claim?: Claim | undefined;
 };
 
 /**

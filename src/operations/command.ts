@@ -12,6 +12,7 @@ import {
   type Millis,
   noRevision,
   type Revision,
+  type Term,
   revision as toRevision,
 } from "../base/ids.ts";
 import type { Capacity, Resource } from "../machine/quota.ts";
@@ -211,6 +212,11 @@ export type Operation =
       readonly compare: Compare;
       readonly success: readonly TxnOperation[];
       readonly failure: readonly TxnOperation[];
+      /**
+       * If the transaction is a claim (store/queues/claims.ts), the leader of this term may answer it
+       * without a log entry. The field has no effect on `apply`. Requires level 12.
+       */
+      readonly term?: Term | undefined;
     } & Unbounded)
   /**
    * Publishes `count` messages on the channel that has this key (joined-messages.ts). The reply is

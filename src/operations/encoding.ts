@@ -30,6 +30,7 @@ import {
   revision,
   Schema,
   struct,
+  term,
   text,
   uint,
   uint32,
@@ -168,7 +169,17 @@ const operationFields = {
   list: [6, { ...range, after: key, limit: uint, includeValues: boolean, revision }],
   history: [7, { key, before: revision, limit: uint }],
   incr: [8, { key, by }],
-  txn: [9, { compare, success: txnOperations, failure: txnOperations, isUnbounded }],
+  txn: [
+    9,
+    {
+      compare,
+      success: txnOperations,
+      failure: txnOperations,
+      isUnbounded,
+      // This field requires feature level 12.
+      term: optional(term),
+    },
+  ],
   compact: [10, { revision }],
   "lease-grant": [11, { ttlMs, lease, leaseTag }],
   "lease-revoke": [12, { lease, untilRevision: optional(revision) }],

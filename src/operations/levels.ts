@@ -39,8 +39,9 @@
  * 11. `untilRevision` in "lease-revoke", "revoke-key-by-id", `untilMs` in "sweep", and comparing a
  *    job's delay. Caches and the data of jobs share the space (space/eviction-order.ts).
  *    "publish", which can carry several messages (joined-messages.ts).
- * 12. "publish" as a step of a transaction. Window counters within their share give way only to ordinary data, after
- *    caches and the data of jobs (space/eviction-order.ts).
+ * 12. "publish" as a step of a transaction, and `term` in "txn" (queues/claims.ts). Window counters
+ *    within their share give way only to ordinary data, after caches and the data of jobs
+ *    (space/eviction-order.ts).
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */
@@ -166,6 +167,7 @@ function levelAsStep(step: Operation): number {
  * later than the operation itself.
  */
 function levelOfFields(operation: Operation): number {
+  if (operation.kind === "txn" && operation.term !== undefined) return 12;
   if (operation.kind === "lease-revoke" && operation.untilRevision !== undefined) return 11;
   if (operation.kind === "access" && operation.change.kind === "revoke-key-by-id") return 11;
   if (operation.kind === "sweep" && operation.untilMs !== undefined) return 11;

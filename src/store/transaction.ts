@@ -152,6 +152,22 @@ export function applyTransaction(
   return reply;
 }
 
+/**
+ * Runs a transaction of "take", "get" and "delete" steps, and discards its writes. If `isUnchanged`
+ * is true, `applyTransaction` would return the same reply and write nothing.
+ */
+export function previewTransaction(
+  store: Keyspace,
+  entry: EntryContext,
+  transaction: Transaction,
+): { readonly reply: Reply; readonly isUnchanged: boolean } {
+  const view = new TransactionView(store, false);
+  view.preview = { isExact: true };
+  const leases = new TransactionLeases(store.leases, entry);
+  const reply = runBranch(leases, view, selectBranch(view, transaction, entry));
+  return { reply, isUnchanged: view.preview.isExact && !view.hasWritten && !view.isRangeTooLarge };
+}
+
 function storesOnlyAdmissions({ writes, admissions }: TransactionView): boolean {
   // The value must be the admitted one, because a later step can overwrite it with any other.
   for (const [key, write] of writes)
@@ -216,6 +232,7 @@ class TransactionView implements QueueView {
   /** The notes about completed jobs that the transaction has scheduled. */
   notes: CompletionNote[] | null = null;
   hasIndexWork = false;
+  preview: { isExact: boolean } | null = null;
   /**
    * True if the transaction has written a key or value that exceeds the size limit. Request
    * validation cannot catch every such write. Queue steps derive new keys and values from stored

@@ -10,6 +10,11 @@ export type QueueView = WritableView & {
    */
   readonly committed: KeyTable;
   readonly queues: QueueTable;
+  /**
+   * Set if the writes will be discarded. A step must then leave the queue's index as it is, and
+   * clear `isExact` if that can change its reply.
+   */
+  readonly preview: { isExact: boolean } | null;
   /** Bytes of quota that were free before the transaction. Negative if the reserve is in use. */
   readonly roomBytes: number;
   /**

@@ -102,9 +102,11 @@ export function startJobs(
   view.allowIndexWork();
   const index = view.queues.indexOf(queue);
   const time = laterTime(now);
+  if (view.preview !== null && index?.hasNewlyDueJob(formatDue(time))) view.preview.isExact = false;
   // Before a job can be chosen, the index must mark every lane whose first delayed job is due. If
   // too many lanes are due for one step, return no jobs and have the caller retry immediately.
-  const hasMoreLanes = index?.advance(formatDue(time), advancedLanesMax) === false;
+  const hasMoreLanes =
+    view.preview === null && index?.advance(formatDue(time), advancedLanesMax) === false;
   // Each step refreshes its own groups. Otherwise, the last one would block the node for all of them.
   index?.refresh(limits);
   if (hasMoreLanes) {

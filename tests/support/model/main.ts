@@ -1,8 +1,8 @@
 /**
  * `bun run verify recipes`: runs the library in the simulator with many seeds. Most seeds generate
  * a short program that is checked against a model (programs/). A few generate a concurrent run
- * (world.ts), an outage in a full store (outage.ts), or coalescing jobs (coalescing.ts) or bursts of
- * messages (bursts.ts) under faults.
+ * (world.ts), an outage in a full store (outage.ts), or coalescing jobs (coalescing.ts), bursts of
+ * messages (bursts.ts) or idle workers (idle-workers.ts) under faults.
  */
 
 import { readFileSync } from "node:fs";
@@ -18,6 +18,7 @@ import { hasRelease } from "../../../scripts/shared/releases.ts";
 import { setFreedBytesMin } from "../../../src/base/bytes.ts";
 import { runBursts } from "./bursts.ts";
 import { runCoalescing } from "./coalescing.ts";
+import { runIdleWorkers } from "./idle-workers.ts";
 import { drawOutage, runOutage } from "./outage.ts";
 import { drawProgram } from "./programs/draw.ts";
 import { features, ownFeatures, Pairs } from "./programs/features.ts";
@@ -37,7 +38,7 @@ manual. Exit code 1: a seed fails, or two features never met.`,
     first: integer("first seed (default: a random one)"),
     seeds: integer("number of seeds", { default: 1000 }),
     only: choice(
-      ["programs", "concurrent", "outages", "coalescing", "bursts"],
+      ["programs", "concurrent", "outages", "coalescing", "bursts", "idle-workers"],
       "give every seed this shape",
     ),
     bail: toggle("stop at the first seed that fails"),
@@ -51,6 +52,7 @@ const seedsPerConcurrentRun = 250;
 const seedsPerOutage = 100;
 const seedsPerCoalescingRun = 100;
 const seedsPerBurstRun = 100;
+const seedsPerIdleWorkersRun = 100;
 /**
  * The number of runs at which coverage is enforced: every pair of features must have been exercised
  * together, and every counted situation must have occurred.
@@ -133,7 +135,15 @@ function runBurstsOf(seed: number): boolean {
   return failure === null;
 }
 
+function runIdleWorkersOf(seed: number): boolean {
+  const failure = runIdleWorkers(seed, hasReleasedWorkers ? releasedBuild() : undefined);
+  if (failure !== null) print(`seed ${seed} of --only idle-workers: ${describe(failure)}`);
+  return failure === null;
+}
+
 function runSeed(seed: number): boolean {
+  const hasIdleWorkers = flags.only === undefined && seed % seedsPerIdleWorkersRun === 4;
+  if (flags.only === "idle-workers" || hasIdleWorkers) return runIdleWorkersOf(seed);
   const hasBursts = flags.only === undefined && seed % seedsPerBurstRun === 3;
   if (flags.only === "bursts" || hasBursts) return runBurstsOf(seed);
   const coalesces = flags.only === undefined && seed % seedsPerCoalescingRun === 2;

@@ -168,6 +168,11 @@ test("a transaction requires the highest level of any step in its branches, incl
   expect<number>(levelOfOperation(txn([put], [txn([], [{ ...put, kind: "update" }])]))).toBe(2);
 });
 
+test("a transaction with a term requires level 12", () => {
+  const txn = { kind: "txn", compare: { kind: "and", operands: [] }, success: [], failure: [] };
+  expect<number[]>([txn, { ...txn, term: 0 }].map(levelOfOperation)).toEqual([1, 12]);
+});
+
 test("a TTL requires level 2 in an increment or a transaction, but not in a put", () => {
   const put = putOperation("k", new Uint8Array(), { expiry: { kind: "ttl", ttlMs: 500 } });
   const incr = { kind: "incr", key: "k", by: 1 } as const;
