@@ -49,6 +49,7 @@ import {
   windDown,
 } from "./host/disposal.ts";
 import type { Host } from "./host/host.ts";
+import { JobOffers } from "./host/job-offers.ts";
 import { Latches } from "./host/latches.ts";
 import { Reconnection } from "./host/reconnection.ts";
 import type { Lease } from "./lease.ts";
@@ -157,7 +158,7 @@ export class Boat {
         clusterFlags: () => calls.clusterFlags,
         readSpace: (limitMs) => machine.wait(querySpace(calls.currentTarget(), limitMs)),
         latches: new Latches(),
-        workers: { running: new Set(), isDisposing: false },
+        workers: { running: new Set(), isDisposing: false, offers: new JobOffers() },
       };
       this.#monitor = new Monitor(calls, this.within({ isUrgent: true }));
       return;

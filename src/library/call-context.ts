@@ -23,7 +23,7 @@ import { type Progress, RunningCall, type RunningCalls } from "./running-calls.t
  */
 type RequestSettings = Pick<
   SendOptions,
-  "pin" | "levelMin" | "isUrgent" | "isBackground" | "followsWrites"
+  "pin" | "levelMin" | "isUrgent" | "isBackground" | "followsWrites" | "isClaim"
 >;
 
 /** @internal A request's own signal and timeout take precedence over those of its context. */

@@ -6,6 +6,7 @@ import type { Clock } from "../../base/clock.ts";
 import { systemClock } from "../../platform/system.ts";
 import { checkOptions } from "../arguments.ts";
 import type { RunningCalls } from "../running-calls.ts";
+import type { JobOffers } from "./job-offers.ts";
 
 /** Options for `dispose`. */
 export type DisposeOptions = {
@@ -51,6 +52,7 @@ export type Workers = {
    * it.
    */
   isDisposing: boolean;
+  readonly offers: JobOffers;
 };
 
 /**

@@ -203,6 +203,9 @@ const tooManyError = (limit: string): BoatError =>
     "request-too-large",
   );
 
+const isDueAtOnce = ({ step }: CheckedJob): boolean =>
+  "schedule" in step && !step.delayMs && step.runAt === undefined;
+
 async function commitJobs(
   { host, keys }: Producer,
   { jobs, trace }: { readonly jobs: readonly CheckedJob[]; readonly trace: JobTrace | undefined },
@@ -210,7 +213,9 @@ async function commitJobs(
 ): Promise<AddedJob[]> {
   const steps = jobs.map(({ step }) => withTrace(step, trace));
   try {
-    const { results } = await host.root.txn({ do: steps }, options);
+    const committed = host.root.txn({ do: steps }, options);
+    if (jobs.length === 1 && isDueAtOnce(jobs[0]!)) host.workers.offers.offer(keys.name);
+    const { results } = await committed;
     return jobs.map((job, at) => outcomeOfAdd(job, results[at] as Scheduled));
   } catch (error) {
     await explainFullStore(host, keys, error);

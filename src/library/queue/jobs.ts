@@ -627,9 +627,14 @@ export async function countCompleted(
 
 /**
  * @internal The value of a queue's `signal` key. `cancelled` lists running jobs to abort, and
- * `isPaused` tells workers to requeue their prefetched jobs.
+ * `isPaused` tells workers to requeue their prefetched jobs. With `nextRunInMs`, only one schedule
+ * has changed, and its next run is at least that far away.
  */
-export type Signal = { readonly cancelled?: readonly string[]; readonly isPaused?: true };
+export type Signal = {
+  readonly cancelled?: readonly string[];
+  readonly isPaused?: true;
+  readonly nextRunInMs?: number;
+};
 
 const isValidGroup = (group: string | undefined): boolean =>
   group === undefined ||

@@ -141,6 +141,8 @@ type Definition = Pick<ScheduleRecord, "timing" | "rules" | "checksPrevious" | "
  * the same schedule simultaneously conflict only once, so they never need a reservation.
  */
 const lossesBeforeReservation = 2;
+/** Workers treat all runs that are at least this far away alike (worker/scheduler.ts). */
+const signaledMsMax = 120_000;
 
 /** @internal Returns the job ID for the run of a schedule at time `at`. */
 export const jobIdOf = (name: string, at: number): string =>
@@ -363,7 +365,7 @@ async function writeSchedule(
       // Release the reservation in the same commit that signals the workers, so that they do not
       // wake up to find the schedule still reserved.
       { delete: reservableOf(keys, name).key },
-      signalStep(keys, {}),
+      signalStep(keys, { nextRunInMs: Math.min((nextAt ?? Infinity) - now, signaledMsMax) }),
     ],
   };
   try {
@@ -504,7 +506,7 @@ export async function runTrigger(
   const isUnchanged = { key: keys.repeat + name, revision: entry?.revision ?? 0 };
   const reservable = reservableOf(keys, name);
   const commit = (steps: AnyTxnStep[], conditions: TxnCondition[] = []) =>
-    root.txn({
+    root.within({ isClaim: true }).txn({
       if: [isUnchanged, notReserved(reservable), ...conditions],
       do: [{ delete: key }, ...steps],
       else: [{ get: reservable.key }],

@@ -43,6 +43,8 @@ type DueJobsOptions = {
 export class DueJobs {
   /** The time, on the local clock, at which another job might be ready to start. */
   dueAt = 0;
+  /** True if the last request has left jobs that can start, or this client has added one since. */
+  expectsJobs = false;
   readonly #host: Host;
   readonly #options: DueJobsOptions;
   readonly #retries: Retries;
@@ -53,11 +55,8 @@ export class DueJobs {
    * of the latest change that it has seen to the `paused` or `wake` key.
    */
   readonly #seen = { job: 0, control: 0 };
-  /**
-   * True while a rate limit has been reached. No job can start during that time, so newly added
-   * jobs do not wake the worker.
-   */
-  #isRateReached = false;
+  /** What kept jobs from starting at the last request for jobs. */
+  #blockedBy: JobReply["blockedBy"];
   /**
    * True if `wake` was called since the last reply to a request for jobs. A request that was
    * already in flight may return outdated information, so the worker must send another request
@@ -74,11 +73,13 @@ export class DueJobs {
   }
 
   /** `requestMs` is the time from sending the request to reading its reply. */
-  onTaken({ revision, nextMs, blockedBy }: JobReply, requestMs = 0): void {
+  onTaken({ revision, entries, nextMs, blockedBy }: JobReply, requestMs = 0): void {
     const repliedAt = this.#host.clock.now() - (requestMs >= slowReplyMs ? requestMs : 0);
     const waitMs = nextMs === null ? Number.POSITIVE_INFINITY : Math.min(nextMs, waitMsMax);
     this.#takenRevision = revision;
-    this.#isRateReached = blockedBy === "rate";
+    this.#blockedBy = blockedBy;
+    // The leader can also send a `nextMs` of 0 without any jobs, just to ask for another request.
+    this.expectsJobs = nextMs === 0 && (entries.length > 0 || blockedBy === "running");
     this.dueAt = this.#isWoken || this.#hasNews ? 0 : repliedAt + waitMs;
     this.#isWoken = false;
     if (nextMs === 0) return;
@@ -97,6 +98,23 @@ export class DueJobs {
   wake(): void {
     this.#isWoken = true;
     this.#wake();
+  }
+
+  /**
+   * Called when this client has sent a new job (host/job-offers.ts). Returns false if the worker is
+   * about to request jobs anyway, or if the job would probably have to wait.
+   */
+  onOffer(): boolean {
+    if (this.#blockedBy !== undefined || !this.#isWatching) return false;
+    if (this.dueAt <= this.#host.clock.now()) return false;
+    this.expectsJobs = true;
+    this.#wake();
+    return true;
+  }
+
+  /** No job can start while a rate limit has been reached, so new jobs do not wake the worker. */
+  get #isRateReached(): boolean {
+    return this.#blockedBy === "rate";
   }
 
   /**

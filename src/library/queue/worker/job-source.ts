@@ -23,6 +23,11 @@ export type JobRequest = {
    * suspects to return.
    */
   readonly suspects: { readonly crashes: number; readonly jobs: number };
+  /**
+   * True if the claim should go straight into the log. Otherwise the leader first checks whether it
+   * would be empty, and cannot see the jobs or slots of writes that have not been applied yet.
+   */
+  readonly expectsJobs: boolean;
 };
 
 /** @internal */
@@ -45,7 +50,7 @@ export async function takeJobs(request: JobRequest): Promise<JobReply> {
 }
 
 async function sendTake(
-  { host, keys, count, ttlMs, rate, suspects }: JobRequest,
+  { host, keys, count, ttlMs, rate, suspects, expectsJobs }: JobRequest,
   fields: { readonly label: string; readonly time?: "cluster" },
 ): Promise<JobReply> {
   const step = {
@@ -60,6 +65,7 @@ async function sendTake(
     suspects,
     ...fields,
   } as const;
-  const { results, revision } = await host.root.within(untilAnswered).txn({ do: [step] });
+  const root = host.root.within({ ...untilAnswered, isClaim: !expectsJobs });
+  const { results, revision } = await root.txn({ do: [step] });
   return { ...(results[0] as Scheduled), revision };
 }

@@ -52,6 +52,18 @@ export class Scheduler {
     this.#alarm.ring();
   }
 
+  /**
+   * Call this when a schedule has changed. The signal may have been delayed, so the check is due
+   * `waitMsMax` before the schedule's next run.
+   */
+  onChanged(nextRunInMs: number): void {
+    const waitMs = Math.min(nextRunInMs - waitMsMax, waitMsMax);
+    const dueAt = this.#host.clock.now() + waitMs;
+    if (dueAt >= this.#dueAt) return;
+    this.#dueAt = dueAt;
+    this.#alarm.ring();
+  }
+
   /** Triggers an immediate check, unless a check is already scheduled. */
   wakeIfIdle(): void {
     if (!Number.isFinite(this.#dueAt)) this.wake();

@@ -187,7 +187,7 @@ export class Upkeep {
         label: "",
         time,
       }));
-      return host.root.within(untilAnswered).txn({ do: steps });
+      return host.root.within({ ...untilAnswered, isClaim: true }).txn({ do: steps });
     };
     // With `time`, the steps do not create the queue's clock key, which a full store may refuse.
     const { results } = (await unlessFull(take())) ?? (await take("cluster"));

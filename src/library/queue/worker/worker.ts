@@ -209,6 +209,7 @@ export class Worker {
       this.#scheduler.wake();
       this.#completedExcess = new CompletedExcess();
     });
+    const stopOffers = host.workers.offers.listen(this.#keys.name, () => this.#onOffer());
     this.#taking = this.#takeJobs();
     void this.#upkeep.run();
     void this.#scheduler.run();
@@ -227,6 +228,7 @@ export class Worker {
     void this.#stopped.promise.then(() => {
       forget();
       stopListening();
+      stopOffers();
       stopFollowingTime();
       this.#end();
     });
@@ -332,9 +334,14 @@ export class Worker {
   }
 
   #onSignal(signal: Signal, revision: number): void {
-    if (signal.cancelled === undefined)
+    if (typeof signal.nextRunInMs === "number") this.#scheduler.onChanged(signal.nextRunInMs);
+    else if (signal.cancelled === undefined)
       for (const part of [this.#scheduler, this.#upkeep]) part.wake();
     this.#dispatch({ kind: "signal", signal, revision });
+  }
+
+  #onOffer(): boolean {
+    return jobsToTake(this.#state) > 0 && this.#due.onOffer();
   }
 
   #onTimeSkipped(): void {
@@ -465,7 +472,9 @@ export class Worker {
     const crashes = suspectCrashesOf(this.#settings);
     const suspects = { crashes, jobs: this.#state.suspect === null ? 1 : 0 };
     const requestedAt = host.clock.now();
-    const reply = await takeJobs({ host, keys: this.#keys, count, ttlMs, rate, suspects });
+    const { expectsJobs } = this.#due;
+    const request = { host, keys: this.#keys, count, ttlMs, rate, suspects, expectsJobs };
+    const reply = await takeJobs(request);
     this.#takeRetries.onSuccess();
     const { entries } = reply;
     const hasRate = reply.rateRoom !== undefined;
@@ -475,8 +484,8 @@ export class Worker {
     // It would also require a watch, which would receive an event for every claimed job.
     const freesSlots = reply.blockedBy === "running" && hasOutrunTake(this.#state);
     const nextMs = freesSlots ? 0 : reply.nextMs;
-    const hasBacklog = nextMs === 0;
     this.#due.onTaken({ ...reply, nextMs }, host.clock.now() - requestedAt);
+    const hasBacklog = this.#due.expectsJobs;
     this.#idleCheck.onTaken(reply);
     if (hasBacklog && entries.length >= overlappedJobsMin) this.#startAfterNextTake();
     this.#upkeep.onTake();

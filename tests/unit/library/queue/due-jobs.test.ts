@@ -7,7 +7,7 @@ const s = useScriptedHost();
 const added = { type: "put", key: keys.waiting + stamp(1) };
 const resumed = { type: "delete", key: keys.paused };
 const emit = (revision, ...changes) => s.watchOf(keys.anyWaiting).emit({ revision, changes });
-const empty = { revision: 5, nextMs: null };
+const empty = { revision: 5, entries: [], nextMs: null };
 let due: DueJobs;
 let wakes: number;
 beforeEach(() => {
@@ -25,7 +25,7 @@ test.each([
   (nextMs, dueAt, count) => {
     s.block(10);
     for (const revision of [5, 6]) {
-      due.onTaken({ revision, nextMs });
+      due.onTaken({ ...empty, revision, nextMs });
       expect(due.dueAt).toBe(dueAt);
     }
     expect([...s.watches].map((watch) => watch.options)).toMatchObject(

@@ -5,6 +5,7 @@
 
 import { beforeEach, expect } from "bun:test";
 import { BoatError } from "../../../../src/library/errors.ts";
+import { JobOffers } from "../../../../src/library/host/job-offers.ts";
 import { Latches } from "../../../../src/library/host/latches.ts";
 import { floorLevel } from "../../../../src/machine/feature-level.ts";
 import { endNoteMark } from "../../../../src/operations/queues/job-record.ts";
@@ -154,7 +155,7 @@ function createScript() {
     writablePrefixes: async () => [],
     window: idleWindow(),
     latches: new Latches(),
-    workers: { running: new Set(), isDisposing: false },
+    workers: { running: new Set(), isDisposing: false, offers: new JobOffers() },
   };
   const sortedTimers = () => [...timers].sort((a, b) => a.at - b.at);
   return {
