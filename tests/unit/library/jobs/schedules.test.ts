@@ -272,7 +272,7 @@ test.each([
       await (jobs === 1 ? runTrigger(t.other, keys, trigger) : queue.removeSchedule("r"));
       return entry;
     };
-    await runTrigger({ get, txn: (change) => t.boat.txn(change) }, keys, trigger);
+    await runTrigger({ get, within: () => t.boat }, keys, trigger);
     expect(await queue.list({ state: "waiting" })).toHaveLength(jobs);
     expect(await queue.schedules()).toHaveLength(schedules);
   },
