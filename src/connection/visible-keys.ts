@@ -11,24 +11,42 @@ import {
   type CountOperation,
   type KeyVersion,
   type ListOperation,
+  listOfFirstKeys,
+  type Operation,
   type ReadOperation,
   type Reply,
   storeLimits,
 } from "../operations/command.ts";
+import type { QueueQuery } from "../operations/queues/queue-operations.ts";
 import {
   covers,
   type Intervals,
   intersect,
   type KeyInterval,
+  prefixInterval,
   rangeInterval,
 } from "../operations/rights.ts";
 
 type Read = (operation: ReadOperation) => Promise<Reply>;
 
+/** A "first-keys" query can be split because a plain list is a valid answer to it. */
+export const canBeSplit = (
+  operation: Operation,
+): operation is ListOperation | CountOperation | (QueueQuery & { readonly topic: "first-keys" }) =>
+  operation.kind === "list" ||
+  operation.kind === "count" ||
+  (operation.kind === "queue-query" && operation.topic === "first-keys");
+
 export const withinRights =
   (read: Read, readable: Intervals): Read =>
   (operation) => {
-    if (operation.kind !== "list" && operation.kind !== "count") return read(operation);
+    if (!canBeSplit(operation)) return read(operation);
+    if (operation.kind === "queue-query") {
+      const isReadable = covers(readable, prefixInterval(operation.prefix));
+      return isReadable
+        ? read(operation)
+        : withinRights(read, readable)(listOfFirstKeys(operation));
+    }
     const wanted = rangeInterval(operation);
     if (covers(readable, wanted)) return read(operation);
     const { after } = operation;

@@ -386,6 +386,11 @@ export class Boat {
     return queues.removalRequests(this.#requests);
   }
 
+  /** @internal See `KeyCalls.origin`. */
+  get origin(): object {
+    return this.#root;
+  }
+
   /** @internal See `CallContext.within`. */
   within(settings: ContextSettings): Boat {
     return this.#viewOf(this.#prefix, this.#context.within(settings));

@@ -37,6 +37,8 @@ import {
 
 /** @internal */
 export type KeyCalls = {
+  /** Identifies the client. All calls that are derived from each other have the same object. */
+  readonly origin: object;
   /** These three methods are described in call-context.ts. */
   within(settings: ContextSettings): KeyCalls;
   run<T>(name: string, options: CallOptions, work: (calls: KeyCalls) => Promise<T>): Promise<T>;
@@ -66,12 +68,14 @@ export type KeyCalls = {
 };
 
 /** @internal */
-export const keyCallsOf = (requests: Requests): KeyCalls =>
-  callsIn(new CallContext(requests, null));
+export const keyCallsOf = (requests: Requests, origin: object = requests): KeyCalls =>
+  callsIn(new CallContext(requests, null), origin);
 
-const callsIn = (requests: CallContext): KeyCalls => ({
-  within: (settings) => callsIn(requests.within(settings)),
-  run: (name, options, work) => requests.run(name, options, (context) => work(callsIn(context))),
+const callsIn = (requests: CallContext, origin: object): KeyCalls => ({
+  origin,
+  within: (settings) => callsIn(requests.within(settings), origin),
+  run: (name, options, work) =>
+    requests.run(name, options, (context) => work(callsIn(context, origin))),
   report: (progress) => requests.report(progress),
   get: (key, options = {}) => get(requests, key, options),
   list: (range: Range, options: ListOptions = {}) =>

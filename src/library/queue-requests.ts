@@ -20,12 +20,12 @@ export type Query<Topic extends QueueQuery["topic"]> = Pick<QueueQuery, "prefix"
   readonly topic: Topic;
   readonly group?: string | undefined;
   readonly after?: string;
-};
+} & Pick<QueueQuery, "revision" | "id">;
 
 /** @internal */
 export function queryQueue<Topic extends QueueQuery["topic"]>(
   calls: Requests,
-  { topic, prefix, limit, group = "", after = "" }: Query<Topic>,
+  { topic, prefix, limit, group = "", after = "", ...optionalFields }: Query<Topic>,
   options: CallOptions,
 ): Promise<QueryReply<Topic>> {
   const query: QueueQuery & { topic: Topic } = {
@@ -35,6 +35,7 @@ export function queryQueue<Topic extends QueueQuery["topic"]>(
     group,
     after,
     limit,
+    ...optionalFields,
   };
   return reader(calls, options)(query);
 }

@@ -54,6 +54,9 @@ export const publishStepLevel: FeatureLevel = featureLevel(12);
 /** The first level at which the leader can answer an empty claim without a log entry. */
 export const claimLevel: FeatureLevel = featureLevel(12);
 
+/** The first level at which a node finds, lists, counts or summarizes a queue's jobs in one read. */
+export const questionsLevel: FeatureLevel = featureLevel(12);
+
 /**
  * The lowest level at which this release serves clients. A leader that finds the cluster below it
  * raises the level first, so clients need no code for lower levels.

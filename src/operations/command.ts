@@ -27,9 +27,12 @@ import type { IdentityOperation, IdentityReply, StoreIdCommand } from "./identit
 import type { IncrementError } from "./increment.ts";
 import { storeLimits } from "./limits.ts";
 import type {
+  CountsReply,
   GroupSizesReply,
   GroupsReply,
+  JobsReply,
   QueueQuery,
+  SummaryReply,
   SuspectsReply,
   SweepStep,
   SweptReply,
@@ -709,6 +712,9 @@ export type Reply =
   | GroupSizesReply
   | UsageReply
   | SuspectsReply
+  | JobsReply<KeyVersion>
+  | CountsReply
+  | SummaryReply
   | IdentityReply
   | SizesReply
   | CacheChecked<StoredValue>
@@ -753,3 +759,12 @@ export const isInRange = ({ prefix, from, to }: KeyRange, key: string): boolean 
 
 /** The revision of an empty store, as in etcd. */
 export const emptyRevision = toRevision(1);
+
+/** Returns the list of which a "first-keys" query skips some keys. */
+export const listOfFirstKeys = ({ prefix, after, limit }: QueueQuery): ListOperation => ({
+  ...listAllKeys,
+  prefix,
+  from: after,
+  limit,
+  includeValues: false,
+});

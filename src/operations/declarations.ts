@@ -3,6 +3,7 @@
  * feature levels take these facts from here, and an operation without a complete declaration does
  * not compile (docs/internals/contributing.md, "Adding an operation").
  */
+import { unreachable } from "../base/assert.ts";
 import { noRevision, type Revision } from "../base/ids.ts";
 import {
   type Compare,
@@ -14,7 +15,8 @@ import {
   type TxnOperation,
 } from "./command.ts";
 import { queueNameOf, queuePrefixOf } from "./queues/names-in-keys.ts";
-import { queueKeysOf, queueOfTake } from "./queues/queue-keys.ts";
+import { type QueueKeys, queueKeysOf, queueOfTake } from "./queues/queue-keys.ts";
+import { isQuestionTopic, type QueueQuery } from "./queues/queue-operations.ts";
 import { keysOfTimedStep } from "./queues/timed-steps.ts";
 
 type Kind = Operation["kind"];
@@ -56,6 +58,7 @@ type OtherReply =
   | ("found" | "listed" | "counted" | "history" | "sizes-listed" | "time")
   | ("lease-keys-listed" | "leases-listed" | "cache-checked")
   | ("groups-listed" | "groups-measured" | "queues-measured" | "suspects-listed")
+  | ("jobs-listed" | "jobs-counted" | "queue-summarized")
   // The store declined the write.
   | ("absent" | "condition-failed" | "not-incremented" | "txn-refused" | "range-too-large")
   | ("lease-exists" | "lease-unknown" | "lease-limit" | "revision-unavailable")
@@ -101,12 +104,11 @@ const declarations = {
   "queue-query": {
     ...read,
     level: 5,
-    targets: noKeys,
-    reads({ topic, prefix }) {
-      if (topic.endsWith("groups"))
-        return [...pausesOf(queueNameOf(prefix)!), failedJobsOf(prefix)];
-      return topic === "failed" ? [failedJobsOf(prefix)] : [];
+    targets({ topic, prefix, id }) {
+      if (!isQuestionTopic(topic)) return [];
+      return [id === undefined ? keysBelow(prefix) : keysOfPrefix(prefix).id + id];
     },
+    reads: keysReadByQuery,
     isStep: false,
   },
 
@@ -357,18 +359,51 @@ function addComparedKeys(all: Keys[number][], compare: Compare): void {
   else for (const operand of compare.operands) addComparedKeys(all, operand);
 }
 
-const failedJobsOf = (prefix: string): KeyRange => ({
-  prefix: queueKeysOf(queueNameOf(prefix)!).failed,
-  from: "",
-  to: "",
-});
+const keysBelow = (prefix: string): KeyRange => ({ prefix, from: "", to: "" });
+
+const keysOfPrefix = (queuePrefix: string): QueueKeys => queueKeysOf(queueNameOf(queuePrefix)!);
+
+const failedJobsOf = (queuePrefix: string): KeyRange => keysBelow(keysOfPrefix(queuePrefix).failed);
+
+/** Leaves out the keys of unfinished jobs, which never expire. */
+function keysReadByQuery({ topic, prefix, after, id, revision = noRevision }: QueueQuery): Keys {
+  if (revision !== noRevision) return [];
+  switch (topic) {
+    case "groups":
+    case "sized-groups":
+    case "largest-groups":
+      return [...pausesOf(queueNameOf(prefix)!), failedJobsOf(prefix)];
+    case "failed":
+    case "failed-jobs":
+    case "counts":
+      return [failedJobsOf(prefix)];
+    case "completed-jobs":
+      return [keysBelow(keysOfPrefix(prefix).id)];
+    case "job":
+      return [keysOfPrefix(prefix).id + id, keysOfPrefix(prefix).failed + id];
+    case "summary":
+      return [keysBelow(prefix)];
+    case "first-keys":
+      return [{ prefix, from: after, to: "" }];
+    case "usage":
+    case "suspects":
+    case "waiting":
+    case "delayed":
+    case "waiting-jobs":
+    case "delayed-jobs":
+    case "running-jobs":
+      return [];
+    default:
+      return unreachable(topic);
+  }
+}
 
 function completionNotesOf(queuePrefix: string): Keys {
-  const { done, recent } = queueKeysOf(queueNameOf(queuePrefix)!);
-  return [done, recent].map((prefix) => ({ prefix, from: "", to: "" }));
+  const { done, recent } = keysOfPrefix(queuePrefix);
+  return [done, recent].map(keysBelow);
 }
 
 function pausesOf(queue: string): Keys {
   const { paused, pausedGroup } = queueKeysOf(queue);
-  return [paused, { prefix: pausedGroup, from: "", to: "" }];
+  return [paused, keysBelow(pausedGroup)];
 }

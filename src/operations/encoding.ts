@@ -72,6 +72,8 @@ import { isWellJoined } from "./joined-messages.ts";
 import { leaseTagMax } from "./lease-tags.ts";
 import { expiryTtlsMax } from "./limits.ts";
 import { decodePutKey, decodePutValue, isPlainPut, viewPlainPut, writePut } from "./plain-put.ts";
+import type { QueueLimits } from "./queues/queue-limits.ts";
+import type { BlockCause } from "./queues/queue-operations.ts";
 import { hasThirdLevelField, type TimedStep } from "./queues/timed-steps.ts";
 import { validateOperation } from "./validation.ts";
 
@@ -242,11 +244,23 @@ const operationFields = {
         "sized-groups": 5,
         "largest-groups": 6,
         suspects: 7,
+        // The following topics require feature level 12.
+        job: 8,
+        counts: 9,
+        summary: 10,
+        "waiting-jobs": 11,
+        "delayed-jobs": 12,
+        "running-jobs": 13,
+        "failed-jobs": 14,
+        "completed-jobs": 15,
+        "first-keys": 16,
       }),
       prefix: key,
       group: key,
       after: key,
       limit: uint,
+      revision: optional(revision),
+      id: optional(key),
     },
   ],
   // The following operation requires feature level 10.
@@ -454,14 +468,32 @@ const txnRefusal = oneOf<TxnRefusal>({
   aborted: 5,
 });
 
-const groupCountFields = {
-  group: key,
-  waiting: uint,
-  delayed: uint,
-  running: uint,
-  failed: uint,
-  isPaused: boolean,
-} as const;
+const jobCountFields = { waiting: uint, delayed: uint, running: uint, failed: uint } as const;
+const groupCountFields = { group: key, ...jobCountFields, isPaused: boolean } as const;
+
+/** The counters that the store decodes from keys can have up to 16 digits. */
+const counter = integer(0, 10 ** 16);
+
+const queueLimits = struct({
+  running: optional(uint),
+  runningPerGroup: optional(uint),
+  waitingPerGroup: optional(uint),
+  bytesPerGroup: optional(uint),
+  rate: optional(struct({ jobs: uint, windowMs: uint })),
+}) as Schema<QueueLimits>;
+
+const blockCause = oneOf<BlockCause>({
+  "queue-pause": 0,
+  "group-pause": 1,
+  "queue-rate": 2,
+  "worker-rate": 3,
+  "queue-running": 4,
+  "group-running": 5,
+  "group-running-or-pause": 6,
+  "earlier-job": 7,
+  "group-running-or-earlier-job": 8,
+  "no-worker": 9,
+});
 
 export const replySchema: Schema<Reply> = union({
   ...operationReplies,
@@ -562,6 +594,33 @@ export const replySchema: Schema<Reply> = union({
         struct({ queue: key, open: uint, failed: uint, completed: uint, other: uint }),
         listKeysMax,
       ),
+    },
+  ],
+  "jobs-listed": [
+    105,
+    {
+      revision,
+      now: struct({ cluster: counter, realTime: uint, unixMs: uint }),
+      items: versions,
+      continueAfter: nullable(key),
+    },
+  ],
+  "jobs-counted": [106, jobCountFields],
+  "queue-summarized": [
+    107,
+    {
+      ...jobCountFields,
+      completed: uint,
+      isPaused: boolean,
+      oldestWaitingMs: counter,
+      overdueSchedules: uint,
+      abandonedJobs: uint,
+      groupedSchedules: uint,
+      totals: struct({ completed: counter, failed: counter, waitedMs: counter, ranMs: counter }),
+      crashes: counter,
+      pausedUntil: optional(positive),
+      limits: optional(queueLimits),
+      cause: optional(blockCause),
     },
   ],
   "cache-checked": [

@@ -41,13 +41,15 @@
  *    "publish", which can carry several messages (joined-messages.ts).
  * 12. "publish" as a step of a transaction, and `term` in "txn" (queues/claims.ts). Window counters
  *    within their share give way only to ordinary data, after caches and the data of jobs
- *    (space/eviction-order.ts).
+ *    (space/eviction-order.ts). The topics of "queue-query" that find, list, count and summarize
+ *    jobs.
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */
 
 import { must } from "../base/assert.ts";
 import { type FeatureLevel, featureLevel } from "../base/ids.ts";
+import { questionsLevel } from "../machine/feature-level.ts";
 import {
   type Compare,
   isReversedList,
@@ -57,7 +59,7 @@ import {
 } from "./command.ts";
 import { operationLevels, stepsOf } from "./declarations.ts";
 import { firstLevelLimits, type StoreLimits, secondLevelLimits } from "./limits.ts";
-import type { QueueQuery } from "./queues/queue-operations.ts";
+import { isQuestionTopic, type QueueQuery } from "./queues/queue-operations.ts";
 import {
   hasFifthLevelField,
   hasFourthLevelField,
@@ -168,6 +170,7 @@ function levelAsStep(step: Operation): number {
  */
 function levelOfFields(operation: Operation): number {
   if (operation.kind === "txn" && operation.term !== undefined) return 12;
+  if (operation.kind === "queue-query" && isQuestionTopic(operation.topic)) return questionsLevel;
   if (operation.kind === "lease-revoke" && operation.untilRevision !== undefined) return 11;
   if (operation.kind === "access" && operation.change.kind === "revoke-key-by-id") return 11;
   if (operation.kind === "sweep" && operation.untilMs !== undefined) return 11;

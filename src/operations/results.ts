@@ -29,6 +29,15 @@ const queryResults = {
   waiting: "listed",
   delayed: "listed",
   failed: "listed",
+  "first-keys": "listed",
+  job: "jobs-listed",
+  counts: "jobs-counted",
+  summary: "queue-summarized",
+  "waiting-jobs": "jobs-listed",
+  "delayed-jobs": "jobs-listed",
+  "running-jobs": "jobs-listed",
+  "failed-jobs": "jobs-listed",
+  "completed-jobs": "jobs-listed",
 } as const satisfies Record<QueueQuery["topic"], Reply["kind"]>;
 
 type ResultKind<Sent extends Operation> = Sent extends QueueQuery

@@ -57,7 +57,7 @@ import { type IdentityOperation, identityToSexp } from "./identity.ts";
 import { splitMessages } from "./joined-messages.ts";
 import { leaseTagMax } from "./lease-tags.ts";
 import { expiryRange } from "./limits.ts";
-import { queueTopics, sweptStates } from "./queues/queue-operations.ts";
+import { questionTopics, queueTopics, sweptStates } from "./queues/queue-operations.ts";
 import { coalesceModes } from "./queues/timed-steps.ts";
 import { admitModes } from "./rate-window.ts";
 import type { UserChange } from "./user-commands.ts";
@@ -366,7 +366,9 @@ const syntaxes: Readonly<
     usage: '(queue-query "queue/mail/:" (groups) (limit 10))',
     values: { prefix },
     options: {
-      ...choiceOptions("topic", queueTopics),
+      ...choiceOptions("topic", [...queueTopics, ...questionTopics]),
+      id: ["id", keyField("the job's ID")],
+      revision: ["revision", revision],
       group: ["group", keyField("the group")],
       after: ["after", key],
       limit: ["limit", limit],
@@ -875,6 +877,8 @@ const metadataFields = [
   "expiresAt",
 ] as const;
 
+const countedStates = ["waiting", "delayed", "running", "failed"] as const;
+
 export function replyToSexp(reply: Reply): Sexp {
   const { kind } = reply;
   switch (kind) {
@@ -920,15 +924,19 @@ export function replyToSexp(reply: Reply): Sexp {
       const end = symbol(reply.continueAfter === null ? "end" : "more");
       return tagged(kind, ...numberFields(reply, ["revision", "jobs", "keys"]), end);
     }
+    case "jobs-listed":
+      return replyToSexp({ ...reply, kind: "listed" });
+    case "jobs-counted":
+    case "queue-summarized":
+      return tagged(kind, ...numberFields(reply, countedStates));
     case "groups-listed": {
-      const states = ["waiting", "delayed", "running", "failed"] as const;
       const items = reply.items.map((item) =>
-        tagged("group", keyToSexp(item.group), ...numberFields(item, states)),
+        tagged("group", keyToSexp(item.group), ...numberFields(item, countedStates)),
       );
       return tagged(kind, ...items);
     }
     case "groups-measured": {
-      const fields = ["waiting", "delayed", "running", "failed", "bytes"] as const;
+      const fields = [...countedStates, "bytes"] as const;
       const items = reply.items.map((item) =>
         tagged("group", keyToSexp(item.group), ...numberFields(item, fields)),
       );

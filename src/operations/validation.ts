@@ -27,7 +27,13 @@ import { isValidMark, restoreMarkBytesMax, successorSchema } from "./identity.ts
 import { expiryRange } from "./limits.ts";
 import { queueNameOf } from "./queues/names-in-keys.ts";
 import { isGroupOfSchedule, queueKeysOf, queueOfTake } from "./queues/queue-keys.ts";
-import type { QueueQuery, SweepStep } from "./queues/queue-operations.ts";
+import {
+  isListedFromIndex,
+  isQuestionTopic,
+  listedStates,
+  type QueueQuery,
+  type SweepStep,
+} from "./queues/queue-operations.ts";
 import {
   arrivalBytesMax,
   groupBytesMax,
@@ -288,8 +294,10 @@ function validateSelection(
   if (group.length > groupBytesMax || group.includes("~")) return "invalid-queue-step";
   if (selection.kind === "queue-query") {
     const { topic, limit } = selection;
-    const spansQueues = topic === "usage" || topic === "suspects";
-    return isOfQueue || spansQueues ? validateLimit(limit, limits) : "invalid-queue-step";
+    const spansQueues = topic === "usage" || topic === "suspects" || topic === "first-keys";
+    if (!(isOfQueue || spansQueues) || !hasFieldsOfTopic(selection)) return "invalid-queue-step";
+    if (2 * (selection.id?.length ?? 0) > limits.keyBytesMax) return "key-too-long";
+    return validateLimit(limit, limits) ?? validateNumber(selection.revision ?? 0);
   }
   const { action, state, olderThanMs, untilRevision, untilMs } = selection;
   const isValid =
@@ -302,6 +310,15 @@ function validateSelection(
     validateNumber(untilRevision ?? 0) ??
     validateNumber(untilMs ?? 0)
   );
+}
+
+function hasFieldsOfTopic({ topic, group, id, revision }: QueueQuery): boolean {
+  if (topic === "job") return id !== undefined && group === "";
+  if (id !== undefined) return false;
+  if (!isQuestionTopic(topic)) return revision === undefined;
+  if (topic === "counts" || topic === "summary" || topic === "first-keys")
+    return !revision && group === "";
+  return !revision || !isListedFromIndex(listedStates[topic], group);
 }
 
 const isEncodable = <Value>(schema: Schema<Value>, value: Value): boolean =>

@@ -14,7 +14,7 @@ import type {
 } from "../operations/command.ts";
 import { queuePrefixOf, queuesPrefix } from "../operations/queues/names-in-keys.ts";
 import { queueOfTake } from "../operations/queues/queue-keys.ts";
-import type { QueueQuery } from "../operations/queues/queue-operations.ts";
+import { isQuestionTopic, type QueueQuery } from "../operations/queues/queue-operations.ts";
 import { countInRange } from "./keys/count.ts";
 import { measuredKeysMax } from "./keys/prefix-sizes.ts";
 import { sweepPageLimits } from "./queues/sweep.ts";
@@ -36,6 +36,9 @@ const prices = {
   scannedItem: 0.1,
 } as const;
 
+/** The usual number of lookups for these topics of a "queue-query". */
+const questionLookups = { job: 5, counts: 25, summary: 60 } as const;
+
 /** A request with a limit up to this is assumed to reach the limit, which saves counting keys. */
 const uncountedKeysMax = 16;
 
@@ -51,7 +54,10 @@ export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
 
   get spentUs(): number {
     const { keys, queues } = this.#store;
-    const countedUs = keys.lookups * prices.lookup + queues.advancedLanes * prices.change;
+    const countedUs =
+      keys.lookups * prices.lookup +
+      queues.advancedLanes * prices.change +
+      queues.skippedBytes * prices.byte;
     return this.#scale * (this.#addedUs + countedUs);
   }
 
@@ -182,8 +188,12 @@ export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
 
   /** The number of keys is an upper bound on the number of groups or queues that a query scans. */
   #queueQueryUs({ prefix, group, limit, topic }: QueueQuery): number {
+    if (topic === "job" || topic === "counts") return questionLookups[topic] * prices.lookup;
     const keys = countInRange(this.#store.keys, below(prefix));
-    const isScan = group === "" && topic !== "waiting" && topic !== "suspects";
+    if (topic === "summary")
+      return questionLookups.summary * prices.lookup + keys * prices.scannedItem;
+    const isScan =
+      group === "" && topic !== "waiting" && topic !== "suspects" && !isQuestionTopic(topic);
     return Math.min(keys, limit) * prices.lookup + (isScan ? keys * prices.scannedItem : 0);
   }
 

@@ -18,6 +18,9 @@ const prices = {
   range: 1000,
 } as const;
 
+/** The number of keys that a node usually reads to find a job by its ID. */
+const jobLookups = 4;
+
 /**
  * The heap that a waiting call occupies with its promises, as measured on Node.js 24. A transaction
  * passes through more layers of the library, as do `add` and `rateLimit`.
@@ -45,9 +48,10 @@ function stepUs(step: Operation): number {
       return prices.queueChange + valueUs(step);
     case "publish":
       return 2 * prices.change + valueUs(step);
+    case "queue-query":
+      return step.topic === "job" ? jobLookups * prices.lookup : prices.range;
     case "count":
     case "sizes":
-    case "queue-query":
     case "delete-range":
     case "sweep":
       return prices.range;

@@ -10,14 +10,10 @@ import type { QueueTotals } from "../../operations/queues/queue-totals.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import { jobStates } from "../queue/job-types.ts";
 import { keysOfQueue } from "../queue/jobs.ts";
+import { readOverview } from "../queue/questions.ts";
 import { blockedByOfCause } from "../queue/queue-limits.ts";
 import { pageOfQueues } from "../queue/queue-names.ts";
-import {
-  type QueueSummary,
-  readCrashes,
-  readTotals,
-  summarizeQueue,
-} from "../queue/queue-summary.ts";
+import { type QueueSummary, summaryOf } from "../queue/queue-summary.ts";
 import { listSchedules, type Schedule } from "../queue/schedules.ts";
 
 export const queueMetricLimits = {
@@ -219,17 +215,13 @@ export class QueueMetrics {
     const calls = { root: this.#boat, unixMs: Date.now };
     const summarize = async (name: string): Promise<Queue> => {
       const keys = keysOfQueue(name);
-      const [summary, totals, crashes, triggerCount] = await Promise.all([
-        summarizeQueue(calls, keys, {}),
-        readTotals(this.#boat, keys),
-        readCrashes(this.#boat, keys),
-        this.#boat.count({ prefix: keys.groupedTrigger }),
-      ]);
+      const overview = await readOverview(this.#boat, keys, {});
+      const { totals, crashes, groupedSchedules } = overview;
       // Schedule records can be large because they contain job data. Read them only if the queue
       // has a schedule that can skip runs.
       const page = { from: "", limit: queueMetricLimits.schedulesMax };
-      const schedules = triggerCount === 0 ? [] : await listSchedules(calls, keys, {}, page);
-      return { name, schedules, totals, crashes, ...summary };
+      const schedules = groupedSchedules === 0 ? [] : await listSchedules(calls, keys, {}, page);
+      return { name, schedules, totals, crashes, ...summaryOf(overview) };
     };
     const queues: Queue[] = [];
     for (let at = 0; at < names.length; at += concurrentQueuesMax) {

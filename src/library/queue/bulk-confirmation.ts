@@ -20,6 +20,12 @@ import {
   readyPrefix,
   runOfKey,
 } from "../../operations/queues/queue-keys.ts";
+import {
+  dueOfQueued,
+  msUntil,
+  type QueueTime,
+  queuedRanges,
+} from "../../operations/queues/queue-ranges.ts";
 import { type Entry, encodeKey } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Range } from "../range.ts";
@@ -39,10 +45,10 @@ import {
   checkSelector,
   type Selection,
 } from "./job-selector.ts";
-import { dueOfQueued, type JobState } from "./job-types.ts";
+import type { JobState } from "./job-types.ts";
 import { deleteId, parseJob, presentRevision, type QueueKeys } from "./jobs.ts";
 import { describeSelection, formatJobCount } from "./queue-texts.ts";
-import { msUntil, type QueueTime, queuedRanges, readQueueTime } from "./queue-time.ts";
+import { readQueueTime } from "./queue-time.ts";
 import { listSchedules, removeUnchangedSchedule } from "./schedules.ts";
 
 /** @internal */

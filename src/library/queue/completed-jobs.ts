@@ -9,9 +9,9 @@ import type { JobTransaction } from "../conditional-requests.ts";
 import type { Entry } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { Range } from "../range.ts";
-import { findJob } from "./job-lookup.ts";
 import type { StoredJob } from "./job-types.ts";
 import { idsOfNote, type QueueKeys } from "./jobs.ts";
+import { findJob } from "./questions.ts";
 
 /** How far a note's due time can be from its job's expiry, when both are read from the store. */
 const dueToleranceMs = 50;

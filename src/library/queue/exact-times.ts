@@ -3,12 +3,12 @@
  * the store checks the time. Below that level, the change leaves out the jobs that are close to it.
  */
 import type { SweepStep, SweptReply } from "../../operations/queues/queue-operations.ts";
+import { dueOfQueued, msUntil } from "../../operations/queues/queue-ranges.ts";
 import type { JobTransaction } from "../conditional-requests.ts";
 import { hasCode } from "../errors.ts";
 import type { KeyCalls } from "../key-calls.ts";
-import { dueOfQueued } from "./job-types.ts";
 import type { QueueKeys } from "./jobs.ts";
-import { msUntil, readQueueTime } from "./queue-time.ts";
+import { readQueueTime } from "./queue-time.ts";
 
 /** How long a request is assumed to take at most, where the store cannot check the time. */
 const marginMs = 60_000;

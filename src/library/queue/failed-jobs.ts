@@ -11,8 +11,6 @@ import { type Entry, encodeKey } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import type { AnyTxnStep } from "../transaction.ts";
 import { describeThrown } from "./job-errors.ts";
-import { failureKey } from "./job-list.ts";
-import { failedJob } from "./job-lookup.ts";
 import {
   type CheckedJob,
   checkJobId,
@@ -25,6 +23,7 @@ import {
   type QueueKeys,
 } from "./jobs.ts";
 import { explainFullStore } from "./queue-groups.ts";
+import { failedJob, failureKey } from "./stored-jobs.ts";
 
 /** A job that has failed and will not be retried automatically. */
 export type FailedJob<Data = unknown> = {

@@ -1,11 +1,9 @@
 /** Cancels and reschedules jobs. */
+import { runOfKey } from "../../operations/queues/queue-keys.ts";
 import { checkArgument, checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions } from "../calls.ts";
-import type { ListedKey } from "../entry.ts";
 import { racesLostError } from "../errors.ts";
 import type { AnyTxnStep } from "../transaction.ts";
-import { findJob, findRenewed } from "./job-lookup.ts";
-import type { StoredJob } from "./job-types.ts";
 import {
   attemptLimit,
   checkJobId,
@@ -20,6 +18,8 @@ import {
   type Signal,
   timeOptions,
 } from "./jobs.ts";
+import { findJob, findMovedJob } from "./questions.ts";
+import type { LocatedJob } from "./stored-jobs.ts";
 import { prefetchedMsMax } from "./worker/prefetch.ts";
 
 /** @internal */
@@ -27,11 +27,6 @@ export const signalStep = (keys: QueueKeys, signal: Signal): AnyTxnStep => ({
   put: keys.signal,
   value: signal,
 });
-
-/** @internal A stored job whose `entry` is reduced to its key and revision. */
-export type LocatedJob = Omit<StoredJob, "entry"> & {
-  readonly entry: Pick<ListedKey, "key" | "revision">;
-};
 
 /**
  * @internal Returns the transaction steps that cancel a job, or null if the job has already
@@ -143,9 +138,8 @@ async function changeJob(
 ): Promise<boolean> {
   const { root } = calls;
   const mayRepeat = attemptLimit(calls, options);
-  let renewed: LocatedJob | null = null;
+  let job: LocatedJob | null = (await findJob(root, keys, id, options)).job;
   for (let attempt = 1; ; attempt++) {
-    const job: LocatedJob | null = renewed ?? (await findJob(root, keys, id, options)).job;
     const steps = job && stepsFor(job);
     if (job === null || steps === null) return false;
     // For a running job, only require that the key still exists, because progress updates change
@@ -156,23 +150,22 @@ async function changeJob(
     const isThere = ignoresValue ? { key, exists: true } : { key, revision };
     const change = { if: [isThere], do: steps };
     if ((await root.txn(change, options)).succeeded) return true;
-    // A lease renewal may have moved the running job to a new key. Find that key with a single
-    // read. If we called `findJob` instead, the search would take several round trips, and another
-    // renewal of a short lease could move the job again in the meantime.
-    const entry: ListedKey | null =
-      job.place === "running" ? await findRenewed(root, keys, key, options) : null;
-    renewed = entry && { ...job, entry };
+    const wasRunning = job.place === "running";
+    job = await findMovedJob(root, keys, job, options);
     if (mayRepeat(attempt)) continue;
+    const isRenewed =
+      wasRunning &&
+      job?.place === "running" &&
+      runOfKey(keys, job.entry.key) === runOfKey(keys, key);
     const whileQueued = coalesces
       ? (["gets new data or starts", "stop adding jobs with its coalescing key first"] as const)
       : (["starts or ends a run", "pause the queue first"] as const);
-    const [event, advice] =
-      renewed === null
-        ? whileQueued
-        : [
-            "has its lease renewed",
-            "raise its worker's `ttlMs`, or call from a machine closer to the cluster",
-          ];
+    const [event, advice] = isRenewed
+      ? [
+          "has its lease renewed",
+          "raise its worker's `ttlMs`, or call from a machine closer to the cluster",
+        ]
+      : whileQueued;
     const cause = `job ${JSON.stringify(id)} ${event} between each read and the change`;
     throw racesLostError(call, attempt, { cause, advice });
   }

@@ -13,7 +13,6 @@ import type { AnyTxnStep, TxnCondition } from "../transaction.ts";
 import { readCron } from "./cron-expression.ts";
 import { failedSteps } from "./failed-jobs.ts";
 import { describeThrown } from "./job-errors.ts";
-import { findJob } from "./job-lookup.ts";
 import type { StoredJob } from "./job-types.ts";
 import {
   checkJobData,
@@ -26,6 +25,7 @@ import {
   type Producer,
   scheduleStep,
 } from "./jobs.ts";
+import { findJob } from "./questions.ts";
 import { checkTiming, nextRun, type ScheduleTiming, translateTiming } from "./schedule-times.ts";
 import { newScheduleSteps, type RepeatOptions } from "./schedules.ts";
 

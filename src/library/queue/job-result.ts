@@ -4,7 +4,8 @@
  * afterwards.
  *
  *     id/ID        receives the completed job, or is deleted along with the job
- *     result/ID    receives a completed job that does not keep its `id/ID` key
+ *     result/ID    receives a completed job that does not keep its `id/ID` key, and is watched only
+ *                  for such a job
  *     failed/ID    receives the failed job
  *
  * However, a job can finish without changing any of these keys if its worker runs an earlier
@@ -21,10 +22,11 @@ import { Retries } from "../host/retries.ts";
 import { markAbsolute } from "../namespace.ts";
 import type { AnyTxnStep } from "../transaction.ts";
 import { warnOnce } from "../warnings.ts";
-import { completedJob, failedJob, findJob } from "./job-lookup.ts";
 import { describeJob, type StoredJob } from "./job-types.ts";
-import { checkJobId, type QueueKeys } from "./jobs.ts";
+import { checkJobId, keepsIdKey, type QueueKeys } from "./jobs.ts";
+import { findJob } from "./questions.ts";
 import { beginResultWait } from "./result-waits.ts";
+import { completedJob, failedJob } from "./stored-jobs.ts";
 
 const call = "result";
 /**
@@ -33,6 +35,8 @@ const call = "result";
  * fixed delay a long-running job would be looked up very often.
  */
 const lookupPause = { firstMs: 500, maxMs: 16_000 };
+/** A job's own key is watched only after this time, so that a short wait saves that watch. */
+const followAfterMs = 250;
 
 /**
  * @internal Returns the transaction step that stores a job's result under `result/ID` for a short
@@ -41,6 +45,9 @@ const lookupPause = { firstMs: 500, maxMs: 16_000 };
  */
 export const resultStep = (keys: QueueKeys, id: string, value: Uint8Array): AnyTxnStep =>
   markAbsolute({ put: keys.result + id, value, ttlMs: storeLimits.leaseMsMin });
+
+/** Without a reason, `abort` would create an error with a stack trace for every call. */
+const abort = (controller: AbortController): void => controller.abort(null);
 
 const hasEnded = ({ place }: StoredJob): boolean => place === "completed" || place === "failed";
 
@@ -61,8 +68,8 @@ export async function awaitResult(
   const name = `job ${JSON.stringify(id)} in queue ${JSON.stringify(keys.name)}`;
   const ended = new AbortController();
   const cancels = [
-    callOnAbort([signal, host.closed], () => ended.abort()),
-    callAfter(host, timeoutMs, () => ended.abort()),
+    callOnAbort([signal, host.closed], () => abort(ended)),
+    callAfter(host, timeoutMs, () => abort(ended)),
   ];
   const since = host.clock.now();
   try {
@@ -81,7 +88,7 @@ export async function awaitResult(
     }
     if (last !== null) return outcomeOf(keys, last, name);
   } finally {
-    ended.abort();
+    abort(ended);
     for (const cancel of cancels) cancel();
   }
   if (host.closed.aborted) throw closedError(host.closed);
@@ -143,7 +150,7 @@ class JobWait {
     const id = this.#id;
     const ended = new AbortController();
     const { signal } = ended;
-    const forget = callOnAbort([this.#signal], () => ended.abort());
+    const forget = callOnAbort([this.#signal], () => abort(ended));
     const watch = async (key: string, endOf: (change: Change) => End | Promise<End>) => {
       for await (const change of this.#changes(key, found.revision, signal)) {
         const end = await endOf(change);
@@ -151,15 +158,14 @@ class JobWait {
       }
       return null;
     };
+    const resultOf = (change: Change): End => (change.type === "put" ? completedJob(change) : null);
     try {
       return await Promise.race([
-        watch(keys.id + id, (change) =>
-          change.type === "put" ? completedJob(change) : this.#endAt(change.revision, signal),
-        ),
-        watch(keys.result + id, (change) => (change.type === "put" ? completedJob(change) : null)),
+        watch(keys.id + id, (change) => resultOf(change) ?? this.#endAt(change, signal)),
         watch(keys.failed + id, (change) =>
           change.type === "put" ? failedJob(keys, change) : null,
         ),
+        ...(keepsIdKey(found.job.record) ? [] : [watch(keys.result + id, resultOf)]),
         this.#follow(found, signal),
       ]);
     } catch (error) {
@@ -167,7 +173,7 @@ class JobWait {
       throw error;
     } finally {
       forget();
-      ended.abort();
+      abort(ended);
     }
   }
 
@@ -176,10 +182,11 @@ class JobWait {
   }
 
   /**
-   * Determines how the job ended, given that its `id/ID` key was deleted at `revision`. The watches
-   * on `result/ID` and `failed/ID` may lag behind, so this method reads both keys directly.
+   * Determines whether and how the job ended, given that its `id/ID` key was deleted or got a new
+   * pointer. The pointer can belong to a new job that the handler has added with the same ID. The
+   * other watches may lag behind, so this method reads the keys directly.
    */
-  async #endAt(revision: number, signal: AbortSignal): Promise<End> {
+  async #endAt({ type, revision }: Change, signal: AbortSignal): Promise<End> {
     const keys = this.#keys;
     const read = (key: string, at: number) =>
       retryOnTimeout(() => this.#host.root.get(key, { at, signal })).catch((error: unknown) => {
@@ -188,9 +195,10 @@ class JobWait {
       });
     const [result, failed] = await Promise.all([
       read(keys.result + this.#id, revision),
-      read(keys.failed + this.#id, revision - 1),
+      type === "delete" ? read(keys.failed + this.#id, revision - 1) : null,
     ]);
     if (result?.revision === revision) return completedJob(result) ?? "gone";
+    if (type === "put") return null;
     return failed === null ? "gone" : failedJob(keys, failed);
   }
 
@@ -199,10 +207,11 @@ class JobWait {
    * stays the same.
    */
   async #follow(first: Found, signal: AbortSignal): Promise<End> {
+    await sleep(this.#host, followAfterMs, { signal });
+    if (signal.aborted) return null;
     let found = first;
     for (let ms = lookupPause.firstMs; ; ms = Math.min(2 * ms, lookupPause.maxMs)) {
-      for await (const change of this.#changes(found.job.entry.key, found.revision, signal))
-        if (change.type === "delete") break;
+      await this.#untilMoved(found, signal);
       await sleep(this.#host, ms, { signal });
       if (signal.aborted) return null;
       const { job, revision } = await this.#lookUp(signal);
@@ -215,6 +224,17 @@ class JobWait {
     if (found.job.record.keepIdMs === undefined) return "gone";
     await sleep(this.#host, Number.POSITIVE_INFINITY, { signal });
     return null;
+  }
+
+  /** Resolves once the job's key may have been deleted. */
+  async #untilMoved({ job, revision }: Found, signal: AbortSignal): Promise<void> {
+    try {
+      for await (const change of this.#changes(job.entry.key, revision, signal))
+        if (change.type === "delete") return;
+    } catch (error) {
+      // A busy store can compact the revision before the first watch starts.
+      if (!hasCode(error, "compacted")) throw error;
+    }
   }
 
   #lookUp(signal: AbortSignal): ReturnType<typeof findJob> {

@@ -2,11 +2,11 @@
  * The public views of a job: the one passed to its handler, and the one returned by `get` and
  * `list`.
  */
-import { parseRunning, parseWaiting, timeOfStamp } from "../../operations/queues/queue-keys.ts";
+import { parseRunning } from "../../operations/queues/queue-keys.ts";
+import { dueOfQueued, msUntil, type QueueTime } from "../../operations/queues/queue-ranges.ts";
 import type { Entry } from "../entry.ts";
 import type { JobError } from "./job-errors.ts";
 import { coalesceKeyOf, type JobRecord, nameOf, type QueueKeys, snoozesOf } from "./jobs.ts";
-import { msUntil, type QueueTime } from "./queue-time.ts";
 
 /** A job as it is passed to the handler. */
 export type Job<Data = unknown> = {
@@ -112,10 +112,6 @@ export type StoredJob = {
   readonly entry: Entry;
   readonly record: JobRecord;
 };
-
-/** @internal Returns the time at which a queued job is due, or 0 if its key contains no time. */
-export const dueOfQueued = (keys: QueueKeys, key: string): number =>
-  timeOfStamp(parseWaiting(keys, key)?.stamp ?? "");
 
 const withoutUndefined = <Fields extends object>(fields: object): Fields =>
   Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined)) as Fields;

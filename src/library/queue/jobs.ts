@@ -9,6 +9,7 @@ import { storeLimits } from "../../operations/command.ts";
 import { nameEnd } from "../../operations/name-end.ts";
 import {
   groupOf,
+  parseRecentIds,
   RecordFields,
   randomIdPattern,
   rankOf,
@@ -16,6 +17,7 @@ import {
 } from "../../operations/queues/job-record.ts";
 import { formatGroup } from "../../operations/queues/names-in-keys.ts";
 import { groupOfSchedule, queueKeysOf, waitingPrefix } from "../../operations/queues/queue-keys.ts";
+import { completedRanges } from "../../operations/queues/queue-ranges.ts";
 import {
   type CoalesceMode,
   formatHex,
@@ -208,6 +210,10 @@ export function withInterruption(record: JobRecord): JobRecord {
 /** @internal Returns a job's name. Another application may have stored any value in the field. */
 export const nameOf = ({ name }: Pick<JobRecord, "name">): string | undefined =>
   typeof name === "string" ? name : undefined;
+
+/** @internal Returns whether the job's `id/ID` key holds the job once it has completed. */
+export const keepsIdKey = ({ keepIdMs, isRecent }: JobRecord): boolean =>
+  keepIdMs !== undefined && (keepIdMs > 0 || isRecent === true);
 
 /** @internal */
 export const snoozesOf = ({ snoozes }: JobRecord): number =>
@@ -527,7 +533,7 @@ export function scheduleStep(
     rank,
     group,
     // Use the store's real-time clock only for jobs that have an `id/ID` key. Other jobs can only
-    // be found by a scan (see job-lookup.ts), and that scan skips jobs that are scheduled on the
+    // be found by a scan (store/queues/job-pages.ts), and that scan skips jobs that are scheduled on the
     // real-time clock.
     ...(record.keepIdMs === undefined ? {} : { unique: keys.id + record.id, ...inRealTime }),
     ...fields,
@@ -593,36 +599,31 @@ export const isFullError = (error: unknown): error is BoatError => hasCode(error
 
 /** @internal Returns the IDs of the completed jobs recorded in a key under `done/` or `recent/`. */
 export function idsOfNote(keys: QueueKeys, note: Entry): string[] {
-  if (note.key.startsWith(keys.done)) return [note.text()];
-  try {
-    return note.json<unknown[]>().filter((id) => typeof id === "string");
-  } catch {
-    return [];
-  }
+  return note.key.startsWith(keys.done) ? [note.text()] : parseRecentIds(note.text());
 }
 
-/**
- * @internal Counts completed jobs by subtracting the unfinished and failed jobs from the number of
- * `id/ID` keys. The result is too low if some jobs have no `id/ID` key.
- */
+/** @internal Returns the total number of keys in the ranges. */
+export async function countRanges(
+  root: KeyCalls,
+  ranges: readonly Range[],
+  options: ReadOptions,
+): Promise<number> {
+  const counts = await Promise.all(ranges.map((range) => root.count(range, options)));
+  return counts.reduce((sum, count) => sum + count, 0);
+}
+
+/** @internal Counts the completed jobs at the revision in `options`. */
 export async function countCompleted(
   root: KeyCalls,
   keys: QueueKeys,
   options: ReadOptions,
 ): Promise<number> {
-  const { id, paused, anyWaiting, wake, anyRunning, failed } = keys;
-  const ranges: Range[] = [
-    { prefix: id },
-    { prefix: paused },
-    { prefix: anyWaiting, to: wake },
-    { prefix: anyRunning },
-    { prefix: failed },
-  ];
-  const counts = await Promise.all(ranges.map((range) => root.count(range, options)));
-  return Math.max(
-    0,
-    counts.reduce((sum, count, at) => sum + (at < 2 ? count : -count), 0),
-  );
+  const { added, subtracted } = completedRanges(keys);
+  const [addedKeys, subtractedKeys] = await Promise.all([
+    countRanges(root, added, options),
+    countRanges(root, subtracted, options),
+  ]);
+  return Math.max(0, addedKeys - subtractedKeys);
 }
 
 /**

@@ -10,10 +10,10 @@
 
 import type { TimeReply } from "../../operations/clock-operations.ts";
 import { parseWaiting, timeOfStamp } from "../../operations/queues/queue-keys.ts";
+import { queuedRanges } from "../../operations/queues/queue-ranges.ts";
 import type { Entry } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
 import { enqueueAgain, parseJob, type QueueKeys, unlessFull } from "./jobs.ts";
-import { queuedRanges } from "./queue-time.ts";
 
 /** Clock shifts up to this many milliseconds are treated as drift and ignored. */
 const shiftMsMax = 1000;
@@ -38,7 +38,7 @@ export async function realignDelayedJobs(
   if (mark !== null && isNear(shiftedMs, Number(mark.text()))) return Number(mark.text());
   let isLong = false;
   for (const range of queuedRanges(keys, { ...time, cluster: 0 }).delayed) {
-    for (let from = range.from, hasMore = true; hasMore;) {
+    for (let from = range.from ?? "", hasMore = true; hasMore;) {
       const page = await root.list({ ...range, from }, { limit: pageJobsMax });
       // The client batches these concurrent transactions, so they share a commit.
       await Promise.all(page.map((entry) => moveJob(root, keys, entry, time)));

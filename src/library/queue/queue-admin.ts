@@ -26,7 +26,7 @@ import { type FailedOptions, failedRecords } from "./failed-jobs.ts";
 import { GroupLimitReader } from "./full-groups.ts";
 import { cancelJob, rescheduleJob } from "./job-changes.ts";
 import { type JobList, type JobListOptions, listJobs } from "./job-list.ts";
-import { getJob, getStoredJob, readJobInfo } from "./job-lookup.ts";
+import { type DescribedJob, getDescribedJob, getJob, getStoredJob } from "./job-lookup.ts";
 import type { ConfirmedChange, GroupSelector } from "./job-selector.ts";
 import type { JobInfo, StoredJob } from "./job-types.ts";
 import {
@@ -50,7 +50,6 @@ import {
 } from "./queue-groups.ts";
 import { type LimitChanges, mergeLimits, type QueueLimits, readLimits } from "./queue-limits.ts";
 import { pageOfQueues, type QueueNames, queueExists } from "./queue-names.ts";
-import { readStalls, type Stalls } from "./queue-stalls.ts";
 import { type ExplainedQueue, explainQueue, queueNames } from "./queue-summary.ts";
 import {
   definitionOf,
@@ -85,7 +84,6 @@ export type {
   QueueNames,
   QueueSpace,
   Schedule,
-  Stalls,
   StoredJob,
   Suspects,
 };
@@ -141,11 +139,7 @@ export class QueueAdmin {
   }
 
   summary(): Promise<ExplainedQueue> {
-    return explainQueue(this.#calls, this.#keys, {});
-  }
-
-  stalls(): Promise<Stalls> {
-    return readStalls(this.#root, this.#keys);
+    return explainQueue(this.#root, this.#keys);
   }
 
   space(): Promise<QueueSpace | null> {
@@ -225,8 +219,8 @@ export class QueueAdmin {
     return getStoredJob(this.#root, this.#keys, id, {});
   }
 
-  infoOf(job: StoredJob): Promise<JobInfo> {
-    return readJobInfo(this.#calls, this.#keys, job, {});
+  describedJob(id: string): Promise<DescribedJob | null> {
+    return getDescribedJob(this.#root, this.#keys, id, {});
   }
 
   // Changing one job. The result is false if the job is missing or in another state.

@@ -168,15 +168,24 @@ async function queryGroups(
 }
 
 /** @internal Returns the counts for one group. They are all zero if the group has no jobs. */
-export async function readGroup(
+export async function queryGroup(
   root: KeyCalls,
   keys: QueueKeys,
   group: string,
   options: CallOptions,
 ): Promise<GroupInfo> {
   const query = { prefix: encodeKey(keys.all), group: encodeGroup(group), limit: 1 };
-  const [info] = await queryGroups(root, query, options);
-  return info === undefined ? emptyGroup(group) : await withEndOfPause(root, keys, info, options);
+  return (await queryGroups(root, query, options))[0] ?? emptyGroup(group);
+}
+
+/** @internal Like `queryGroup`, but also reads when the group's pause ends. */
+export async function readGroup(
+  root: KeyCalls,
+  keys: QueueKeys,
+  group: string,
+  options: CallOptions,
+): Promise<GroupInfo> {
+  return await withEndOfPause(root, keys, await queryGroup(root, keys, group, options), options);
 }
 
 /** @internal */

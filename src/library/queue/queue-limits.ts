@@ -1,18 +1,14 @@
 /**
- * Reads and writes a queue's limits, and works out why a queue is not starting jobs. The limits
- * themselves are enforced by the store (store/queues/take-jobs.ts).
+ * Reads and writes a queue's limits, which the store enforces (store/queues/take-jobs.ts).
  */
 
-import { rateKey, timeOfStamp, windowOfKey } from "../../operations/queues/queue-keys.ts";
 import {
   decodeLimits,
   groupSizeMax,
   type QueueLimits,
   queueLimitMax,
 } from "../../operations/queues/queue-limits.ts";
-import type { GroupsReply } from "../../operations/queues/queue-operations.ts";
-import { formatDue } from "../../operations/queues/timed-steps.ts";
-import { isWindowFull } from "../../operations/rate-window.ts";
+import type { BlockCause } from "../../operations/queues/queue-operations.ts";
 import {
   argumentError,
   checkArgument,
@@ -23,14 +19,10 @@ import {
   checkOptions,
   checkTtl,
 } from "../arguments.ts";
-import { type CallOptions, callOptions, limitsIn, type ReadOptions } from "../calls.ts";
-import { encodeKey } from "../entry.ts";
-import type { KeyCalls } from "../key-calls.ts";
-import type { Range } from "../range.ts";
+import { type CallOptions, callOptions } from "../calls.ts";
 import type { AnyTxnStep } from "../transaction.ts";
 import { signalStep } from "./job-changes.ts";
 import type { QueueCalls, QueueKeys } from "./jobs.ts";
-import { type QueueTime, queuedRanges } from "./queue-time.ts";
 
 export type { QueueLimits };
 
@@ -66,18 +58,8 @@ export const blockedByOfCause = {
   "earlier-job": "running",
   "group-running-or-earlier-job": "running",
   "no-worker": "no-worker",
-} as const satisfies Record<string, BlockedBy>;
+} as const satisfies Record<BlockCause, BlockedBy>;
 
-/** @internal */
-export type BlockCause = keyof typeof blockedByOfCause;
-
-/**
- * A queue is reported as "no-worker" only after it has gone this long without starting a job. A
- * live worker would start an eligible job within one round trip.
- */
-const idleMsMin = 1000;
-const windowsMax = 20;
-const listedGroupsMax = 100;
 const mergeAttemptsMax = 100;
 const countLimits = ["running", "runningPerGroup", "waitingPerGroup"] as const;
 
@@ -170,92 +152,4 @@ export async function readLimits(
 ): Promise<QueueLimits> {
   checkOptions(options, callOptions, "limits");
   return decodeLimits((await root.get(keys.limits, options))?.bytes);
-}
-
-/** Describes a queue that has waiting jobs, using the data that `summary` has already read. */
-type QueueState = {
-  readonly keys: QueueKeys;
-  readonly limits: QueueLimits;
-  readonly isPaused: boolean;
-  readonly waiting: number;
-  readonly running: number;
-  readonly now: QueueTime;
-  /** The node's report on the queue's groups. */
-  readonly groups: GroupsReply;
-};
-
-/**
- * @internal Returns the reason why the waiting jobs are blocked, or undefined if one can
- * start. Every report to a user takes its answer from this function, which needs no write
- * access. The `blockedBy` in the reply to a "take" only tells that worker when to ask again.
- */
-export async function findBlocker(
-  root: KeyCalls,
-  queue: QueueState,
-  at: ReadOptions,
-): Promise<BlockCause | undefined> {
-  const { keys, limits, isPaused, running, now, groups } = queue;
-  if (isPaused) return "queue-pause";
-  const hasKey = async (...ranges: Range[]): Promise<boolean> => {
-    const first = { ...at, limit: 1, keysOnly: true };
-    const pages = await Promise.all(ranges.map((range) => root.list(range, first)));
-    return pages.some((page) => page.length > 0);
-  };
-  const leased = (prefix: string): Range => ({ prefix, from: prefix + formatDue(now.cluster + 1) });
-  const { plain, ready, unsorted } = queuedRanges(keys, now);
-  const [fullWindows, hasLease, hasFreeJob, clock] = await Promise.all([
-    listFullWindows(root, queue, at),
-    hasKey(leased(keys.running), leased(keys.groupedRunning)),
-    groups.open > 0 || hasKey(...plain, ready, unsorted),
-    root.get(keys.clock, at),
-  ]);
-  if (!hasFreeJob && groups.paused > 0 && groups.full === 0) return "group-pause";
-  if (fullWindows.length > 0)
-    return fullWindows.includes(rateKey(keys)) ? "queue-rate" : "worker-rate";
-  // Every job start writes the clock key, so that key holds the time of the last start.
-  const isIdle = clock === null || now.cluster - timeOfStamp(clock.text()) >= idleMsMin;
-  // Report "no-worker" only if a worker would have something to do. Waiting jobs may be blocked
-  // even when no job is running. For example, while a job from a schedule is waiting to be retried,
-  // it blocks that schedule's later jobs.
-  if (!hasLease && isIdle && (hasFreeJob || running > 0)) return "no-worker";
-  if (running >= (limits.running ?? Number.POSITIVE_INFINITY)) return "queue-running";
-  return hasFreeJob ? undefined : await explainHeldGroups(root, queue, limitsIn(at));
-}
-
-/**
- * Tells the groups that have reached `runningPerGroup` from the coalescing keys and schedules that
- * run one job at a time. The node counts both kinds as full, but lists only the real groups.
- */
-async function explainHeldGroups(
-  root: KeyCalls,
-  { keys, limits: { runningPerGroup }, waiting, running }: QueueState,
-  options: CallOptions,
-): Promise<BlockCause> {
-  if (runningPerGroup === undefined || running < runningPerGroup) return "earlier-job";
-  const query = { topic: "groups", prefix: encodeKey(keys.all), limit: listedGroupsMax } as const;
-  const { items } = await root.queryQueue(query, options);
-  if (items.reduce((sum, group) => sum + group.waiting, 0) >= waiting) {
-    const hasPaused = items.some((group) => group.waiting > 0 && group.isPaused);
-    return hasPaused ? "group-running-or-pause" : "group-running";
-  }
-  const mayBeAtLimit =
-    items.length === listedGroupsMax || items.some((group) => group.waiting > 0 && !group.isPaused);
-  return mayBeAtLimit ? "group-running-or-earlier-job" : "earlier-job";
-}
-
-/** Returns the keys of the rate limits that have been reached. */
-async function listFullWindows(
-  root: KeyCalls,
-  { keys, limits: { rate }, now }: QueueState,
-  at: ReadOptions,
-): Promise<readonly string[]> {
-  const entries = await root.list({ prefix: keys.limit }, { ...at, limit: windowsMax });
-  const full = entries.filter(({ key, bytes, expiresAt = 0 }) => {
-    const stored = { value: bytes, remainingMs: expiresAt - now.unixMs };
-    if (key !== rateKey(keys)) return isWindowFull(stored, { windowMs: windowOfKey(keys, key) });
-    return (
-      rate !== undefined && isWindowFull(stored, { windowMs: rate.windowMs, limit: rate.jobs })
-    );
-  });
-  return full.map(({ key }) => key);
 }

@@ -5,6 +5,7 @@ import { parseQueueKey, queueKeysOf } from "../../operations/queues/queue-keys.t
 import type { CallOptions } from "../calls.ts";
 import type { Listed, ListedKey } from "../entry.ts";
 import type { KeyCalls } from "../key-calls.ts";
+import { listFirstKeys } from "./questions.ts";
 
 /**
  * @internal A page of queue names. Pass `next` as `from` to get the following page. `next` is null
@@ -41,7 +42,7 @@ export async function pageOfQueues(
 }
 
 /**
- * @internal Returns the queues of the next `keysMax` keys, and a cursor that skips the rest of the
+ * @internal Returns the queues of up to `keysMax` keys, and a cursor that skips the rest of the
  * last queue. A key that is not UTF-8 cannot be a cursor, so the scan continues past such keys.
  */
 export async function scanQueues(
@@ -64,7 +65,7 @@ export async function scanQueues(
     }
     return page.hasMore ? next : null;
   };
-  let next = addPage(await boat.list(range, { ...options, keysOnly: true, limit: keysMax }));
+  let next = addPage(await listFirstKeys(boat, { ...range, limit: keysMax }, options));
   if (next?.includes("\ufffd"))
     for await (const page of boat.pages(range, { ...options, keysOnly: true, live: true })) {
       next = addPage(page);

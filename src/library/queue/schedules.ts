@@ -32,7 +32,6 @@ import type { JobTrace } from "../tracing.ts";
 import type { AnyTxnResult, AnyTxnStep, TxnCondition } from "../transaction.ts";
 import { bullmqJobOptions } from "./bullmq-options.ts";
 import { signalStep } from "./job-changes.ts";
-import { findJob } from "./job-lookup.ts";
 import { traceAdd, withTrace } from "./job-tracing.ts";
 import {
   attemptLimit,
@@ -52,6 +51,7 @@ import {
   scheduleStep,
   withDefaults,
 } from "./jobs.ts";
+import { findJob } from "./questions.ts";
 import {
   checkTiming,
   nextRun,

@@ -2,16 +2,11 @@
 import { discardCompletedJob } from "./completed-jobs.ts";
 import { transactOnJobs } from "./exact-times.ts";
 import { resolveFailedJob } from "./failed-jobs.ts";
-import {
-  cancelJob,
-  cancelSteps,
-  type LocatedJob,
-  rescheduleJob,
-  signalStep,
-} from "./job-changes.ts";
-import { failedJob, getJob, getStoredJob } from "./job-lookup.ts";
+import { cancelJob, cancelSteps, rescheduleJob, signalStep } from "./job-changes.ts";
+import { getJob, getStoredJob } from "./job-lookup.ts";
 import { describeJob, type JobInfo, type StoredJob } from "./job-types.ts";
 import type { JobRecord, QueueCalls, QueueKeys } from "./jobs.ts";
+import { failedJob, type LocatedJob } from "./stored-jobs.ts";
 
 /** An ID can be reused, and a coalescing job can get new data, so the ID does not identify a job. */
 const isRecordOf = (shown: JobInfo, { addedAt, data }: JobRecord): boolean =>

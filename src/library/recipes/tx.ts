@@ -20,9 +20,9 @@ import {
 import { BoatError, quote, replyError } from "../errors.ts";
 import type { Host, PublicCalls } from "../host/host.ts";
 import { explainFullGroup } from "../queue/full-groups.ts";
-import { findJob } from "../queue/job-lookup.ts";
 import type { StoredJob } from "../queue/job-types.ts";
 import type { QueueKeys } from "../queue/jobs.ts";
+import { findJob } from "../queue/questions.ts";
 import { type QueueOf, type TxJobOptions, TxJobs } from "../queue/tx-jobs.ts";
 import { emptyRange, encodeRange, type Range } from "../range.ts";
 import type { AnyTxnStep } from "../transaction.ts";

@@ -97,6 +97,18 @@ export function parseStrings(bytes: Uint8Array): string[] {
 }
 
 /**
+ * Returns the IDs in the value of a key under `recent/`. Unlike `parseStrings`, it accepts any JSON
+ * array, so applying a log entry must not depend on it.
+ */
+export function parseRecentIds(text: string): string[] {
+  try {
+    return (JSON.parse(text) as unknown[]).filter((id) => typeof id === "string");
+  } catch {
+    return [];
+  }
+}
+
+/**
  * Lazy access to the top-level fields of a JSON object that contains no whitespace. Each field is
  * located when it is first needed.
  */
@@ -209,6 +221,15 @@ export class RecordFields {
     return concat([...parts, fromBinaryString(parts.length === 0 ? "{}" : "}")]);
   }
 }
+
+/** An ID has at most 1,024 bytes, and JSON needs up to six bytes for each of them. */
+const idFieldBytesMax = 6200;
+
+/** Returns a job's ID. The library writes that field first, so a large record is not scanned. */
+export const idOfRecord = (value: Uint8Array): string | undefined =>
+  new RecordFields(
+    value.length > idFieldBytesMax ? value.subarray(0, idFieldBytesMax) : value,
+  ).text("id");
 
 /**
  * Returns true if the value of an `id/ID` key is a completed job's record, as opposed to a pointer

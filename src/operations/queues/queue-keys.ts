@@ -325,6 +325,16 @@ export const waitingKey = (
   part: "later" | "ready",
 ): string => waitingPrefix(keys, position) + formatWaiting(position, part);
 
+/**
+ * Returns the keys under which the job that a pointer names can be waiting. One of them has a due
+ * time of 0, which a job gets when it is requeued after a claim without a label.
+ */
+export function keysOfPointer(keys: QueueKeys, position: JobPosition): string[] {
+  const atFront = { ...position, stamp: withTime(position.stamp, 0) };
+  const ready = [position, atFront].map((one) => waitingKey(keys, one, "ready"));
+  return position.rank === undefined ? ready : [waitingKey(keys, position, "later"), ...ready];
+}
+
 /** Parses the key of a waiting or delayed job. Returns null for any other key. */
 export function parseWaiting(keys: QueueKeys, key: string): JobPosition | null {
   if (key.startsWith(keys.waiting)) return { stamp: key.slice(keys.waiting.length) };

@@ -1,7 +1,8 @@
-/**
- * Defines the operations that select jobs by state and group (feature level 5), and their replies.
- */
+/** Defines the operations that query a queue or change its jobs in bulk, and their replies. */
 import type { Revision } from "../../base/ids.ts";
+import type { QueueLimits } from "./queue-limits.ts";
+import type { QueueTime, Stalls } from "./queue-ranges.ts";
+import type { QueueTotals } from "./queue-totals.ts";
 
 export const sweptStates = ["waiting", "delayed", "running", "failed", "completed"] as const;
 export type SweptState = (typeof sweptStates)[number];
@@ -63,9 +64,41 @@ export const queueTopics = [
   "suspects",
 ] as const;
 
+/** The state whose jobs each of these topics lists. */
+export const listedStates = {
+  "waiting-jobs": "waiting",
+  "delayed-jobs": "delayed",
+  "running-jobs": "running",
+  "failed-jobs": "failed",
+  "completed-jobs": "completed",
+} as const satisfies Record<`${SweptState}-jobs`, SweptState>;
+
+export type ListTopic = keyof typeof listedStates;
+
+/** The topics that require feature level 12. Each answers a question of the library in one read. */
+export type QuestionTopic = "job" | "counts" | "summary" | "first-keys" | ListTopic;
+
+export const questionTopics: readonly QuestionTopic[] = [
+  "job",
+  "counts",
+  "summary",
+  "first-keys",
+  ...(Object.keys(listedStates) as ListTopic[]),
+];
+
+export const isQuestionTopic = (topic: QueueQuery["topic"]): topic is QuestionTopic =>
+  (questionTopics as readonly string[]).includes(topic);
+
 /**
- * A read of the in-memory queue index (queues/queries.ts) at the current revision. The result
- * depends on `topic`:
+ * Returns whether the jobs are listed from the in-memory index, which shows only the current
+ * revision. `group` is "" for all groups.
+ */
+export const isListedFromIndex = (state: SweptState, group: string): boolean =>
+  state === "waiting" || (group !== "" && (state === "delayed" || state === "failed"));
+
+/**
+ * A read that a node answers from a queue's keys and its in-memory index (queues/queries.ts). The
+ * result depends on `topic`:
  *
  * - "usage": the `limit` largest queues whose keys start with `prefix`.
  * - "groups": the counts for `group`, or for the `limit` groups with the largest backlogs.
@@ -75,20 +108,78 @@ export const queueTopics = [
  *   keys start with `prefix`. It also requires a release that supports feature level 6.
  * - A job state: a page of the jobs in that state, as a "listed" reply. "delayed" and "failed"
  *   require a `group`.
+ * - "job": the job with the given `id`, as a page with at most one item.
+ * - "STATE-jobs": a page of the jobs in that state, in the order of `Queue.list`.
+ * - "counts" and "summary": the results of the library's calls with these names.
+ * - "first-keys": like a "list" of the keys that start with `prefix`, without values, but it skips
+ *   the rest of each queue after its first key. The page starts at `after`, inclusive.
  *
- * Except for "usage" and "suspects", `prefix` is `queue/NAME/:`. `group` and `after` are "" when
- * they are not used.
+ * Except for "usage", "suspects" and "first-keys", `prefix` is `queue/NAME/:`. `group` and `after`
+ * are "" when they are not used.
  */
 export type QueueQuery = {
   readonly kind: "queue-query";
-  readonly topic: (typeof queueTopics)[number];
+  readonly topic: (typeof queueTopics)[number] | QuestionTopic;
   readonly prefix: string;
   readonly group: string;
   readonly after: string;
   readonly limit: number;
+  /**
+   * Only for a `QuestionTopic`. 0 means the current revision. Another revision is valid for "job",
+   * and for the lists that do not come from the index.
+   */
+  readonly revision?: Revision | undefined;
+  /** Only for "job". */
+  readonly id?: string | undefined;
 };
 
-export type GroupCounts = Readonly<Record<"waiting" | "delayed" | "running" | "failed", number>> & {
+/**
+ * The reply to a "job" or "STATE-jobs" query. A page can be short or empty even if `continueAfter`
+ * is set. A completed job's item is its `id/ID` key.
+ */
+export type JobsReply<Item> = {
+  readonly kind: "jobs-listed";
+  readonly revision: Revision;
+  readonly now: QueueTime;
+  readonly items: readonly Item[];
+  readonly continueAfter: string | null;
+};
+
+export type JobCounts = Readonly<Record<"waiting" | "delayed" | "running" | "failed", number>>;
+
+export type CountsReply = JobCounts & { readonly kind: "jobs-counted" };
+
+/** The exact reason why none of a queue's waiting jobs can start (queue-blockers.ts). */
+export type BlockCause =
+  | "queue-pause"
+  | "group-pause"
+  | "queue-rate"
+  | "worker-rate"
+  | "queue-running"
+  | "group-running"
+  | "group-running-or-pause"
+  | "earlier-job"
+  | "group-running-or-earlier-job"
+  | "no-worker";
+
+/** What `summary`, the command line, the web UI and the metrics show about a queue. */
+export type QueueOverview = JobCounts &
+  Stalls & {
+    readonly completed: number;
+    readonly isPaused: boolean;
+    readonly oldestWaitingMs: number;
+    /** The number of schedules whose jobs have a group. Only these can skip runs. */
+    readonly groupedSchedules: number;
+    readonly totals: QueueTotals;
+    readonly crashes: number;
+    readonly pausedUntil?: number | undefined;
+    readonly limits?: QueueLimits | undefined;
+    readonly cause?: BlockCause | undefined;
+  };
+
+export type SummaryReply = QueueOverview & { readonly kind: "queue-summarized" };
+
+export type GroupCounts = JobCounts & {
   readonly group: string;
   readonly isPaused: boolean;
 };

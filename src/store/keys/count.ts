@@ -4,8 +4,9 @@
  * are too many such changes, the keys are scanned page by page instead.
  */
 
-import type { CountOperation, KeyRange, Reply } from "../../operations/command.ts";
+import type { CountOperation, KeyRange } from "../../operations/command.ts";
 import { isInRange } from "../../operations/command.ts";
+import type { ReplyOf } from "../../operations/results.ts";
 import { intersect, rangeInterval } from "../../operations/rights.ts";
 import type { KeyTable } from "./key-table.ts";
 import { firstKey, type KeyView } from "./keyspace.ts";
@@ -27,7 +28,11 @@ function endOfRange({ prefix, to }: KeyRange): string {
   return to !== "" && to < last ? to : last;
 }
 
-export function countKeys(table: KeyTable, view: KeyView, operation: CountOperation): Reply {
+export function countKeys(
+  table: KeyTable,
+  view: KeyView,
+  operation: CountOperation,
+): ReplyOf<"counted"> {
   const { prefix, from, to, after } = operation;
   const range = { prefix, from: after !== "" && after >= from ? `${after}\0` : from, to };
   const current = countInRange(table, range);
@@ -69,7 +74,7 @@ function addedSince(
   return lookups <= lookupsMax ? added : null;
 }
 
-function countPage(view: KeyView, range: KeyRange): Reply {
+function countPage(view: KeyView, range: KeyRange): ReplyOf<"counted"> {
   const { revision } = view;
   let keys = 0;
   let passed = 0;

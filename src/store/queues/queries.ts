@@ -1,34 +1,43 @@
 /** Answers "queue-query" reads (operations/queues/queue-operations.ts). */
 
-import { ownSlice } from "../../base/bytes.ts";
-import type { Millis } from "../../base/ids.ts";
-import type { KeyVersion, Reply } from "../../operations/command.ts";
+import { unreachable } from "../../base/assert.ts";
+import { type Millis, noRevision } from "../../base/ids.ts";
+import { listOfFirstKeys, type Reply } from "../../operations/command.ts";
 import { noGroup } from "../../operations/queues/indexed-keys.ts";
-import { queueNameOf, queuePrefixOf } from "../../operations/queues/names-in-keys.ts";
-import { isGroupOfSchedule, queueKeysOf } from "../../operations/queues/queue-keys.ts";
+import {
+  keyAfterQueue,
+  queueNameOf,
+  queuePrefixOf,
+} from "../../operations/queues/names-in-keys.ts";
+import {
+  isGroupOfSchedule,
+  parseQueueKey,
+  queueKeysOf,
+} from "../../operations/queues/queue-keys.ts";
 import { decodeLimits } from "../../operations/queues/queue-limits.ts";
 import {
   type GroupCounts,
   type GroupSizesReply,
   type GroupsReply,
+  isListedFromIndex,
+  listedStates,
   type QueueQuery,
+  type SweptState,
   totalBytes,
   type UsageReply,
 } from "../../operations/queues/queue-operations.ts";
 import { formatDue, readClock } from "../../operations/queues/timed-steps.ts";
-import type { Keyspace } from "../keys/keyspace.ts";
+import type { KeyTable } from "../keys/key-table.ts";
+import { type Keyspace, listKeys, viewAt } from "../keys/keyspace.ts";
 import { laterTime, type Now } from "../schedule.ts";
-import { realTime, type StoreClock } from "../time/clock.ts";
+import { realTime, type StoreClock, timeOfDay } from "../time/clock.ts";
 import { createGroup, type Group, type GroupOutline } from "./group-table.ts";
 import type { JobIndex } from "./job-index.ts";
+import { fillJobPage, findJob, scanJobs } from "./job-pages.ts";
 import type { Queue } from "./queue-set.ts";
-import { selectJobs } from "./select-jobs.ts";
+import { countStates, summarizeQueue } from "./queue-summary.ts";
+import { type Selected, selectJobs } from "./select-jobs.ts";
 
-/**
- * Maximum number of entries scanned for one page of jobs, including entries that do not match the
- * query. Scanning this many takes about 10 ms.
- */
-const passedMax = 5000;
 /**
  * Maximum number of timers that a query checks when it counts groups by state. Only a "take" step
  * marks delayed jobs as due in the index. The query therefore checks the timers itself to find jobs
@@ -41,35 +50,73 @@ export function answerQueueQuery(
   query: QueueQuery,
   time: Millis,
 ): Reply {
-  const { topic, after, limit } = query;
+  const { topic, group, after } = query;
   if (topic === "usage") return measureQueues(store, query);
   if (topic === "suspects") return store.queues.suspects.list(store.keys, query);
+  if (topic === "first-keys") return listFirstKeys(store.keys, query);
   const { keys: table, clock } = store;
+  const view = viewAt(table, query.revision ?? noRevision);
+  if (view === null) return { kind: "revision-unavailable", revision: query.revision! };
+  const { revision } = view;
   const keys = queueKeysOf(queueNameOf(query.prefix)!);
-  const index = store.queues.indexOf(keys.name);
+  const queue = { store, view, keys };
   const cluster = readClock(table.peek(keys.clock), time).now;
-  const now = { cluster, real: realTime(clock, time), clock };
-  if (topic === "groups") return listGroups(index, query, now);
-  if (topic === "sized-groups" || topic === "largest-groups")
-    return measureGroups(store, keys.name, query, laterTime(now));
-
-  const selection = { table, keys, index, group: query.group || undefined, after, now };
-  const { revision } = table;
-  const items: KeyVersion[] = [];
-  let last = after;
-  let bytes = 0;
-  let passed = 0;
-  for (const { key, position } of selectJobs(selection, topic)) {
-    const stored = key === null ? undefined : table.peek(key);
-    bytes += stored?.value.length ?? 0;
-    const isFull =
-      items.length === limit || (items.length > 0 && bytes > table.limits.listBytesMax);
-    if (++passed > passedMax || (stored !== undefined && isFull))
-      return { kind: "listed", revision, items, continueAfter: last };
-    if (stored !== undefined) items.push({ ...stored, key: key!, value: ownSlice(stored.value) });
-    last = position;
+  const stepTime = { cluster, real: realTime(clock, time), clock };
+  const now = { cluster, realTime: stepTime.real, unixMs: timeOfDay(clock, time) };
+  const groupsOf = (wanted: Pick<QueueQuery, "group" | "limit">): GroupsReply =>
+    listGroups(store.queues.indexOf(keys.name), wanted, stepTime);
+  const selectFromIndex = (state: Exclude<SweptState, "completed">): Iterable<Selected> => {
+    const index = store.queues.indexOf(keys.name);
+    return selectJobs(
+      { table, keys, index, group: group || undefined, after, now: stepTime },
+      state,
+    );
+  };
+  switch (topic) {
+    case "groups":
+      return groupsOf(query);
+    case "sized-groups":
+    case "largest-groups":
+      return measureGroups(store, keys.name, query, laterTime(stepTime));
+    case "waiting":
+    case "delayed":
+    case "failed":
+      return { kind: "listed", revision, ...fillJobPage(queue, selectFromIndex(topic), query) };
+    case "job":
+      return { kind: "jobs-listed", revision, now, ...findJob(queue, query.id!, after) };
+    case "counts":
+      return { kind: "jobs-counted", ...countStates(queue, now) };
+    case "summary": {
+      const overview = summarizeQueue(queue, now, (limit) => groupsOf({ group: "", limit }));
+      return { kind: "queue-summarized", ...overview };
+    }
+    case "waiting-jobs":
+    case "delayed-jobs":
+    case "running-jobs":
+    case "failed-jobs":
+    case "completed-jobs": {
+      const state = listedStates[topic];
+      const jobs = isListedFromIndex(state, group)
+        ? selectFromIndex(state as Exclude<SweptState, "completed">)
+        : scanJobs(queue, { state, group, after, now });
+      return { kind: "jobs-listed", revision, now, ...fillJobPage(queue, jobs, query) };
+    }
+    default:
+      return unreachable(topic);
   }
-  return { kind: "listed", revision, items, continueAfter: null };
+}
+
+function listFirstKeys(table: KeyTable, query: QueueQuery): Reply {
+  function* keysFrom(from: string): Generator<string> {
+    for (let key = table.keysFrom(from).next().value; key !== undefined;) {
+      yield key;
+      const queue = parseQueueKey(key)?.queue;
+      key = table.keysFrom(queue === undefined ? `${key}\0` : keyAfterQueue(queue)).next().value;
+    }
+  }
+  const { limits, revision } = table;
+  const view = { limits, revision, keysFrom, peek: (key: string) => table.peek(key) };
+  return listKeys(view, listOfFirstKeys(query));
 }
 
 type Best<Item> = { readonly cutoff: Item | undefined };
@@ -171,7 +218,11 @@ export function measureGroups(
   return { kind: "groups-measured", items, hasLimit };
 }
 
-function listGroups(index: JobIndex | null, query: QueueQuery, now: Now): GroupsReply {
+function listGroups(
+  index: JobIndex | null,
+  query: Pick<QueueQuery, "group" | "limit">,
+  now: Now,
+): GroupsReply {
   const none = { kind: "groups-listed", open: 0, full: 0, paused: 0, oldestWaitingMs: 0 } as const;
   if (index === null) return { ...none, items: [] };
   const time = laterTime(now);

@@ -5,6 +5,7 @@
  * The cases are derived from the lists of all operations and all message kinds, so the check fails
  * if a new kind is added without a case. They can run over any transport.
  */
+
 import { expect } from "bun:test";
 import type { Address } from "../../../src/base/address.ts";
 import { encodeUtf8, toBinaryString } from "../../../src/base/bytes.ts";
@@ -21,6 +22,7 @@ import {
 import { isReadOperation, isTxnOperation } from "../../../src/operations/declarations.ts";
 import { operationKinds } from "../../../src/operations/encoding.ts";
 import { packRequests } from "../../../src/operations/messages.ts";
+import { questionTopics } from "../../../src/operations/queues/queue-operations.ts";
 import { prefixGrants } from "../../../src/operations/rights.ts";
 import { watchFiltersSchema, watchRequestSchema } from "../../../src/operations/watch-messages.ts";
 import { localAddressFor } from "../../../src/platform/client-socket.ts";
@@ -122,8 +124,9 @@ const permitted = {
     { prefix: "queue/a/q/:", action: "count", after: "", state: "failed" },
     { prefix: "queue/a/q/:", action: "count", after: "", state: "failed", untilMs: 1 },
   ],
-  "queue-query": ["usage", "groups", "waiting", "suspects"].map((topic) => {
-    return { topic, prefix: "queue/a/q/:", group: "", after: "", limit: 10 };
+  "queue-query": ["usage", "groups", "waiting", "suspects", ...questionTopics].map((topic) => {
+    const id = topic === "job" ? { id: "a" } : {};
+    return { topic, prefix: "queue/a/q/:", group: "", after: "", limit: 10, ...id };
   }),
   "cache-check": [{ key: "a/1", known: 0 }],
   publish: [{ key: "~boat-channel/a/news/", count: 2, value: Uint8Array.of(1, 0, 0, 0, 7, 8) }],

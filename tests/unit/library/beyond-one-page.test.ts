@@ -18,7 +18,7 @@ test("`queues` reads only one page of a large queue and skips keys that belong t
   const requests = await requestsOf(async () => {
     names = await t.boat.queues();
   });
-  expect([names, requests.length]).toEqual([["a", "a/b", "a0", "z"], 3]);
+  expect([names, requests.length]).toEqual([["a", "a/b", "a0", "z"], 2]);
 });
 
 async function failJobs(count: number) {

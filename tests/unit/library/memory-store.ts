@@ -44,6 +44,7 @@ export function createMemoryStore({ level = latestLevel, now = () => 0, epoch = 
   const requests = { send, read: send };
   const calls = keyCallsOf(requests);
   return {
+    machine,
     requests,
     calls,
     setTimeOfDay,

@@ -22,8 +22,8 @@ test("arbitrary.ts generates every kind of operation", () => {
   expect(operationKinds.filter((kind) => !kinds.has(kind))).toEqual([]);
 });
 
-/** These kinds have a case in every place that the test below lists. */
-const withSeveralTargets = ["txn", "schedule"];
+/** These kinds have a case in every place that the test below lists, or only read. */
+const withSeveralTargets = ["txn", "schedule", "queue-query"];
 
 test("an operation has its one target in `key` or in a range, unless it has its own cases", () => {
   const root = `${import.meta.dir}/../../../src`;

@@ -267,6 +267,9 @@ function effectOf(
         "groups-measured",
         "queues-measured",
         "suspects-listed",
+        "jobs-listed",
+        "jobs-counted",
+        "queue-summarized",
       ];
       if (result === undefined || !kinds.includes(result.kind)) return null;
       const text = formatSexp(replyToSexp(result));

@@ -6,7 +6,7 @@
 
 import { OperatorError } from "../../../base/error.ts";
 import { readSelf, type Self } from "../../../connection/named-keys.ts";
-import { withinRights } from "../../../connection/visible-keys.ts";
+import { canBeSplit, withinRights } from "../../../connection/visible-keys.ts";
 import {
   covers,
   type Intervals,
@@ -51,7 +51,7 @@ export class VisibleReads {
   readonly execute = async (request: OperationRequest): Promise<Committed> => {
     const { operation } = request;
     const scope = this.#scope;
-    if (operation.kind !== "list" && operation.kind !== "count") return execute(scope, request);
+    if (!canBeSplit(operation)) return execute(scope, request);
     if (this.#readable === null) {
       try {
         return await execute(scope, request);

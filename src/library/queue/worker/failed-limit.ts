@@ -3,9 +3,8 @@
  */
 import { parseTimedName } from "../../../operations/queues/queue-keys.ts";
 import { failureTimeOf, resolveFailedJob } from "../failed-jobs.ts";
-import { failureKey } from "../job-list.ts";
-import { failedJob } from "../job-lookup.ts";
 import { presentRevision } from "../jobs.ts";
+import { failedJob, failureKey } from "../stored-jobs.ts";
 import type { LimitedQueue, RoundOutcome } from "./count-limit.ts";
 
 /** A larger backlog takes several rounds. */

@@ -14,7 +14,7 @@ import { describeThrown, isPermanent, snoozeMsOf } from "../job-errors.ts";
 import { resultStep } from "../job-result.ts";
 import { runMessage, runs } from "../job-tracing.ts";
 import type { Job } from "../job-types.ts";
-import { deleteId, isFullError, type QueueKeys, unlessFull } from "../jobs.ts";
+import { deleteId, isFullError, keepsIdKey, type QueueKeys, unlessFull } from "../jobs.ts";
 import { explainFollowUps, explainFullStore, isRejectedIn } from "../queue-groups.ts";
 import { chooseBackoffMs } from "./backoff.ts";
 import { type Change, type Completions, sendChange } from "./completions.ts";
@@ -268,8 +268,7 @@ export class JobRun {
       (step) => "unique" in step && step.unique === keys.id + record.id,
     );
     const before = isAddedAgain ? deleteId(keys, record).map(markAbsolute) : [];
-    const isKept =
-      !isAddedAgain && record.keepIdMs !== undefined && (record.keepIdMs > 0 || record.isRecent);
+    const isKept = !isAddedAgain && keepsIdKey(record);
     const alone = (change: Change) => sendChange(host.boat, change);
     const complete = async (value: Uint8Array | null, send = alone) => {
       const after = isAddedAgain ? [] : keepSteps(keys, record, value);

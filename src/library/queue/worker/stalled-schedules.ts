@@ -9,11 +9,10 @@ import { encodeKey, entryOf } from "../../entry.ts";
 import { BoatError, quote } from "../../errors.ts";
 import type { Host } from "../../host/host.ts";
 import type { KeyCalls } from "../../key-calls.ts";
-import { findJob } from "../job-lookup.ts";
-import { dueOfQueued } from "../job-types.ts";
+import { describeJob } from "../job-types.ts";
 import { parseJob, type QueueKeys } from "../jobs.ts";
 import { readPause } from "../pauses.ts";
-import { msUntil, readQueueTime } from "../queue-time.ts";
+import { findJobWithTime } from "../questions.ts";
 import { nextRun } from "../schedule-times.ts";
 import { jobIdOf, type SkippedRun } from "../schedules.ts";
 
@@ -171,7 +170,6 @@ async function findBlocker(
 }
 
 async function isDelayed(root: KeyCalls, keys: QueueKeys, id: string): Promise<boolean> {
-  const { job } = await findJob(root, keys, id, {});
-  if (job?.place !== "queued") return false;
-  return msUntil(dueOfQueued(keys, job.entry.key), await readQueueTime(root, keys, {})) > 0;
+  const { job, now } = await findJobWithTime(root, keys, id, {});
+  return job !== null && describeJob(keys, job, now).state === "delayed";
 }

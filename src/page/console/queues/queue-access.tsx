@@ -14,7 +14,6 @@ import {
   type PauseState,
   QueueAdmin,
   type QueueSummary,
-  type Stalls,
 } from "../../../library/queue/queue-admin.ts";
 import { fullnessOf, labelOfQueue } from "../../../library/queue/queue-texts.ts";
 import type { ReadOperation } from "../../../operations/command.ts";
@@ -29,7 +28,7 @@ import { canWrite, liveCluster } from "../store.ts";
 export function readingCalls(read: Read): KeyCalls {
   const request: Requests["read"] & Requests["send"] = async (operation: unknown) =>
     ({ kind: "committed", reply: await read(operation as ReadOperation) }) as Committed;
-  return keyCallsOf({ read: request, send: request });
+  return keyCallsOf({ read: request, send: request }, liveCluster());
 }
 
 /** Returns a `QueueAdmin` that can only read, for use in `useLoaded`. */
@@ -69,13 +68,10 @@ export function countHistory(): CountHistory {
   return histories.get(liveCluster())!;
 }
 
-export type ShownQueue = ExplainedQueue & Stalls;
-
-export async function readSummary(read: Read, queue: string): Promise<ShownQueue> {
-  const admin = readerOf(read, queue);
-  const [summary, stalls] = await Promise.all([admin.summary(), admin.stalls()]);
+export async function readSummary(read: Read, queue: string): Promise<ExplainedQueue> {
+  const summary = await readerOf(read, queue).summary();
   countHistory().add(queue, { ...summary, at: Date.now() });
-  return { ...summary, ...stalls };
+  return summary;
 }
 
 /** Pauses a queue or one of its groups if `shown` has no pause, and otherwise ends that pause. */
@@ -130,7 +126,7 @@ export function FullLabel(props: { readonly info: GroupInfo; readonly summary: Q
  * Label that explains why a queue is not starting jobs. Renders nothing if the queue is not
  * blocked.
  */
-export function QueueLabel({ summary }: { readonly summary: ShownQueue }) {
+export function QueueLabel({ summary }: { readonly summary: ExplainedQueue }) {
   if (summary.isPaused) return <PauseLabel pause={summary} />;
   const label = labelOfQueue(summary);
   return label === undefined ? null : <span class="queue-label">{label}</span>;

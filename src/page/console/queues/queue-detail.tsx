@@ -6,7 +6,12 @@
 import { useRef } from "preact/hooks";
 import { formatDuration } from "../../../base/duration.ts";
 import type { ManualRun, PauseState } from "../../../library/queue/queue-admin.ts";
-import { jobStates, QueueAdmin, type Schedule } from "../../../library/queue/queue-admin.ts";
+import {
+  type ExplainedQueue,
+  jobStates,
+  QueueAdmin,
+  type Schedule,
+} from "../../../library/queue/queue-admin.ts";
 import {
   describeOverlap,
   describePartialRemoval,
@@ -44,7 +49,6 @@ import {
   QueueLabel,
   readerOf,
   readSummary,
-  type ShownQueue,
   subjectOfQueue,
   togglePause,
 } from "./queue-access.tsx";
@@ -176,7 +180,7 @@ export function QueueDetail({ name }: { readonly name: string }) {
   );
 }
 
-function StallNotices({ summary }: { readonly summary: ShownQueue }) {
+function StallNotices({ summary }: { readonly summary: ExplainedQueue }) {
   return (
     <>
       {describeStalls(summary).map((text) => (

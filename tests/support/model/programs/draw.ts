@@ -132,7 +132,7 @@ class Draw {
       pause: [() => ({ kind: "pause" }), () => ({ kind: "resume" })],
       "looks at jobs": [
         () => ({ kind: "getJob", id: id() }),
-        () => ({ kind: "summary" }),
+        () => this.#pick<Step[]>({ kind: "summary" }, { kind: "counts" }),
         () => ({
           kind: "listJobs",
           state: this.#pick("waiting", "waiting", "delayed", "running", "failed", "completed"),

@@ -34,7 +34,7 @@ const patterns = {
   reschedule: /"reschedule"/,
   retry: /"retry"|"discard"/,
   pause: /"pause"/,
-  "looks at jobs": /"getJob"|"listJobs"|"summary"/,
+  "looks at jobs": /"getJob"|"listJobs"|"counts"|"summary"/,
   result: /"kind":"result"/,
   schedule: /"repeat"/,
   cron: /"isCron"/,

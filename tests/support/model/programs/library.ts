@@ -165,6 +165,7 @@ export async function perform(caller: Caller, call: Call): Promise<unknown> {
     case "setLimits":
       return await queue.setLimits(call.limits, { merge: false });
     case "resume":
+    case "counts":
     case "summary":
     case "groups":
     case "schedules":

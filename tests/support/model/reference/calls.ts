@@ -130,7 +130,7 @@ export type QueueCall =
   | { readonly kind: "resumeGroup" | "countGroup"; readonly group: string }
   | { readonly kind: "removeQueue" }
   | { readonly kind: "setLimits"; readonly limits: Limits }
-  | { readonly kind: "resume" | "summary" | "limits" | "groups" };
+  | { readonly kind: "resume" | "counts" | "summary" | "limits" | "groups" };
 
 export type Transact = {
   readonly kind: "transact";

@@ -202,7 +202,7 @@ export function callQueue(queue: Queue, clock: Clock, call: JobCall): unknown {
     [...jobs.values()].filter(
       (job) => shownState(job, clock) === state && (group ?? job.rules.group) === job.rules.group,
     );
-  const countsOf = (group: string) => ({
+  const countsOf = (group?: string) => ({
     waiting: shown("waiting", group).length,
     delayed: shown("delayed", group).length,
     running: shown("running", group).length,
@@ -294,12 +294,11 @@ export function callQueue(queue: Queue, clock: Clock, call: JobCall): unknown {
     }
     case "listJobs":
       return listOf(shown(call.state, call.group), clock, call);
+    case "counts":
+      return countsOf();
     case "summary":
       return {
-        waiting: shown("waiting").length,
-        delayed: shown("delayed").length,
-        running: shown("running").length,
-        failed: shown("failed").length,
+        ...countsOf(),
         completed: shown("completed").length,
         ...describePause(queue.pauses, clock, wholeQueue),
         oldestWaitingMs: between(0, longestWaitMs(shown("waiting"), clock)),

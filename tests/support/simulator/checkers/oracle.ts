@@ -170,7 +170,12 @@ export class Oracle {
     const known = this.#model.outcomeAt(Math.min(request.committedAtStart, index))?.at;
     if (known === undefined) return;
     const now = timeOfDay(this.#model.leases.clockAt(index), known.time);
-    const items = reply.kind === "found" ? [reply] : reply.kind === "listed" ? reply.items : [];
+    const items =
+      reply.kind === "found"
+        ? [reply]
+        : reply.kind === "listed" || reply.kind === "jobs-listed"
+          ? reply.items
+          : [];
     if (items.some(({ expiresAt = Infinity }) => expiresAt <= now))
       throw violation(
         "I19",
@@ -254,7 +259,9 @@ export class Oracle {
   }
 
   #checkReply(request: RequestRecord, result: Committed, expected: Reply): void {
-    if (repliesEqual(result.reply, expected)) return;
+    const { reply } = result;
+    const haveTimes = reply.kind === "jobs-listed" && expected.kind === "jobs-listed";
+    if (repliesEqual(haveTimes ? { ...reply, now: expected.now } : reply, expected)) return;
     const what = `was answered ${formatReply(result.reply)}, expected ${formatReply(expected)}`;
     throw violation(isReadOperation(request.operation) ? "I19" : "I18", request, what);
   }

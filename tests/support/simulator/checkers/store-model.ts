@@ -33,6 +33,7 @@ import {
   type LeaseTag,
   type ListedLease,
   type ListOperation,
+  listAllKeys,
   type Operation,
   type OwnExpiry,
   type ReadOperation,
@@ -47,6 +48,7 @@ import {
 import { isReadOperation } from "../../../../src/operations/declarations.ts";
 import type { IdentityOperation, StoreIdentity } from "../../../../src/operations/identity.ts";
 import { isPlainPut } from "../../../../src/operations/plain-put.ts";
+import type { QueueQuery } from "../../../../src/operations/queues/queue-operations.ts";
 import { isTimedStep } from "../../../../src/operations/queues/timed-steps.ts";
 import {
   clusterTimeOf,
@@ -851,7 +853,6 @@ export class StoreModel {
     }
     assert(operation.kind !== "access-read", "named keys have a simulation of their own");
     assert(operation.kind !== "sizes", "the clients of the simulator do not ask for sizes");
-    assert(operation.kind !== "queue-query", "queues have a simulation of their own");
     assert(operation.kind !== "time", "the time of day has a simulation of its own");
     if (operation.kind === "identity")
       return {
@@ -865,7 +866,7 @@ export class StoreModel {
       return { kind: "cache-checked", found, writtenAt: this.#writtenAt(key, index) };
     }
     if (operation.kind === "history") return this.#versionsOf(operation, index);
-    const { revision } = operation;
+    const { revision = noRevision } = operation;
     if (revision !== 0 && !this.#isReadable(revision, index))
       return { kind: "revision-unavailable", revision };
     // A revision lasts until the entry just before the one that creates the next revision.
@@ -881,6 +882,7 @@ export class StoreModel {
           : this.#valueAt(key, readAt, index);
       },
     };
+    if (operation.kind === "queue-query") return answerQuestion(view, operation);
     if (operation.kind === "count") {
       const keys = view.keys.filter(
         (key) => isIn(operation, key) && key > operation.after && view.read(key) !== null,
@@ -1381,6 +1383,35 @@ type View = {
 
 const found = (stored: StoredValue | null): Extract<Reply, { kind: "found" | "absent" }> =>
   stored === null ? { kind: "absent" } : { kind: "found", ...stored };
+
+/**
+ * Answers the questions of workload/queue-questions.ts, whose queue has only running and failed
+ * jobs. The time in a reply is not checked.
+ */
+function answerQuestion(view: View, { topic, prefix, id, limit }: QueueQuery): Reply {
+  const existing = view.keys.filter((key) => key.startsWith(prefix) && view.read(key) !== null);
+  const running = existing.filter((key) => key.startsWith(`${prefix}running/`));
+  const failed = existing.filter((key) => key.startsWith(`${prefix}failed/`));
+  const pageOf = (keys: readonly string[], includeValues: boolean) =>
+    list({ ...view, keys }, { ...listAllKeys, limit, includeValues });
+  if (topic === "counts") {
+    const counts = { waiting: 0, delayed: 0, running: running.length, failed: failed.length };
+    return { kind: "jobs-counted", ...counts };
+  }
+  if (topic === "first-keys") {
+    const queueOf = (key = ""): string => /^queue\/.+?\/:/.exec(key)?.[0] ?? key;
+    const firstKeys = existing.filter((key, at) => queueOf(key) !== queueOf(existing[at - 1]));
+    return pageOf(firstKeys, false);
+  }
+  assert(topic === "job" || topic === "running-jobs", "the library's model checks other topics");
+  const holdsJob = (key: string): boolean =>
+    Buffer.from(view.read(key)!.value).includes(`"id":"${id}"`);
+  const keys = topic === "job" ? [...failed, ...running].filter(holdsJob).slice(0, 1) : running;
+  const page = pageOf(keys, true);
+  const continueAfter = page.continueAfter?.slice(`${prefix}running/`.length) ?? null;
+  const now = { cluster: 0, realTime: 0, unixMs: 0 };
+  return { ...page, kind: "jobs-listed", now, continueAfter };
+}
 
 function list(
   { revision, keys, read }: View,

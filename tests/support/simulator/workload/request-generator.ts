@@ -33,6 +33,7 @@ import type { RequestRecord } from "../checkers/oracle.ts";
 import type { StoreWorld } from "../store-world.ts";
 import { CacheRequests } from "./caches.ts";
 import { drawPublication } from "./messages.ts";
+import { drawJobMove, drawQuestion } from "./queue-questions.ts";
 
 export type DrawnRequest = {
   readonly operation: Operation;
@@ -89,6 +90,8 @@ export class RequestGenerator {
   readonly #caches: CacheRequests;
   readonly #delayRandom: Random;
   readonly #messageRandom: Random;
+  /** Null in the runs that ask no questions about a queue. */
+  readonly #questionRandom: Random | null;
   /** The key of the latest delayed job. */
   #jobKey = jobKeyOf(0);
 
@@ -101,6 +104,8 @@ export class RequestGenerator {
     this.#cacheRandom = world.randomStream("caches");
     this.#delayRandom = world.randomStream("delays");
     this.#messageRandom = world.randomStream("messages");
+    const questionRandom = world.randomStream("questions");
+    this.#questionRandom = questionRandom.below(4) === 0 ? questionRandom : null;
     this.#caches = new CacheRequests(world.storeModel, {
       caches: this.#cacheRandom,
       jobs: world.randomStream("completed jobs"),
@@ -137,6 +142,12 @@ export class RequestGenerator {
       ({ operation, consistency: "linearizable" }) as const;
     if (this.#world.storeModel.level >= 11 && this.#messageRandom.below(12) === 0)
       return linearizable(drawPublication(this.#messageRandom, this.#world.storeModel.level));
+    if (this.#world.storeModel.level >= 12 && this.#questionRandom?.below(3) === 0) {
+      const own = this.#questionRandom;
+      if (own.below(2) === 0) return linearizable(drawJobMove(own));
+      const consistency = pick(own, ["linearizable", "anywhere", "logged"] as const);
+      return { operation: drawQuestion(own, this.#revision()), consistency };
+    }
     const usesCaches = caches.startsEarly || this.#world.storeModel.hasCaches;
     if (usesCaches && this.#cacheRandom.below(100) < caches.percent) {
       const consistency = pick(this.#cacheRandom, ["linearizable", "anywhere"] as const);

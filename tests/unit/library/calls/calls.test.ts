@@ -323,7 +323,7 @@ test.each([[undefined], [{}]])(
     const close = mock();
     const create = stub(observers, "ClusterObserver", () => ({ observe: async () => [], close }));
     const { calls } = play(node);
-    const monitor = new Monitor(calls, { list: async () => [] });
+    const monitor = new Monitor(calls, createMemoryStore().calls);
     expect(await monitor.health(node ? {} : { check: "ready" })).toEqual({
       isOk: true,
       text: "readyz check passed\n",

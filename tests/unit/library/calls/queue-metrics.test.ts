@@ -1,10 +1,10 @@
 /** Tests the limits on how much time and how many requests collecting queue metrics may use. */
 
-import { afterEach, expect, mock, test } from "bun:test";
+import { afterEach, expect, spyOn, test } from "bun:test";
 import { QueueMetrics } from "../../../../src/library/monitoring/queue-metrics.ts";
 import * as names from "../../../../src/library/queue/queue-names.ts";
-import * as admin from "../../../../src/library/queue/queue-summary.ts";
 import * as schedules from "../../../../src/library/queue/schedules.ts";
+import { queueNameOf } from "../../../../src/operations/queues/names-in-keys.ts";
 import { queueKeysOf } from "../../../../src/operations/queues/queue-keys.ts";
 import { restoreStubs, stub } from "../../../support/harness/stubs.ts";
 import { createMemoryStore } from "../memory-store.ts";
@@ -20,15 +20,12 @@ function play({ count = 1, next = null, failures = 0 } = {}) {
   const clock = new ManualClock();
   const page = stub(names, "pageOfQueues", async () => ({ names: times(count, String), next }));
   const listSchedules = stub(schedules, "listSchedules", async () => []);
-  stub(admin, "summarizeQueue", async (_, { name }) =>
-    Number(name) < failures ? Promise.reject(new Error()) : { limits: { running: 1 } },
-  );
-  stub(admin, "readTotals", async () => ({}));
-  stub(admin, "readCrashes", async () => 0);
-  const metrics = new QueueMetrics(
-    { count: async ({ prefix }) => Number(prefix.startsWith("queue/0/")) },
-    clock,
-  );
+  async function queryQueue({ prefix }) {
+    const name = Number(queueNameOf(prefix));
+    if (name < failures) throw new Error();
+    return { limits: { running: 1 }, totals: {}, crashes: 0, groupedSchedules: Number(name === 0) };
+  }
+  const metrics = new QueueMetrics({ origin: {}, queryQueue }, clock);
   async function scrape() {
     const text = await metrics.format();
     return { queues: text.match(/^\w+_limit_/gm)?.length ?? 0, isComplete: text.endsWith(" 1\n") };
@@ -74,16 +71,18 @@ test("a result is cached for two seconds, and is served for up to a minute if a 
 });
 
 test("the search for queues reads no values, and gives up if it finds only unrelated keys", async () => {
-  const list = mock(async () => Object.assign([{ key: "queue/other" }], { hasMore: true }));
+  const store = createMemoryStore();
+  await store.calls.txn({ do: times(200, (at) => ({ put: `queue/o${100 + at}`, value: "" })) });
+  const read = spyOn(store.requests, "read");
   const options = { timeoutMs: 7 };
-  expect(await names.pageOfQueues({ list }, { prefix: "o", from: "", limit: 2 }, options)).toEqual({
-    names: [],
-    next: "queue/other\0",
-  });
-  expect(await names.queueExists({ list }, "q", options)).toBe(true);
-  expect(list.mock.calls.length).toBeLessThan(10);
-  for (const [, { timeoutMs, keysOnly, limit }] of list.mock.calls)
-    expect([timeoutMs, keysOnly, limit <= 20]).toEqual([7, true, true]);
+  const page = await names.pageOfQueues(store.calls, { prefix: "o", from: "", limit: 2 }, options);
+  expect(page).toEqual({ names: [], next: "queue/o199\0" });
+  expect(await names.queueExists(store.calls, "q", options)).toBe(false);
+  expect(read.mock.calls.length).toBeLessThan(10);
+  for (const [{ limit }, { timeoutMs }] of read.mock.calls)
+    expect([timeoutMs, limit <= 20]).toEqual([7, true]);
+  for (const { value } of read.mock.results)
+    expect((await value).reply.items.filter((item) => item.value !== null)).toEqual([]);
 });
 
 test("a queue exists only if it has a key of its own, even if another queue's name starts the same way", async () => {

@@ -150,8 +150,7 @@ test("`result` polls a long-running job less and less often, and keeps waiting t
   t.cluster.heal();
   await t.cluster.advance("20s");
   const requests = await requestsOf(() => t.cluster.advance("30s"));
-  // Each lookup sends two list requests.
-  expect(requests.filter((name) => name === "list").length).toBeWithin(2, 7);
+  expect(requests.filter((name) => name === "queue-query").length).toBeWithin(1, 4);
   done.open();
   expect(await ended).toBe("sent");
 });

@@ -29,7 +29,7 @@ const queue = () => new Queue(s.host, "q", undefined);
 const lookups = () => s.sent("list").filter(([{ from }]) => from === idKey).length;
 
 test.each([
-  ["starts or ends a run", "pause the queue first", waiting, 20],
+  ["starts or ends a run", "pause the queue first", waiting, 21],
   [
     "has its lease renewed",
     "raise its worker's `ttlMs`, or call from a machine closer to the cluster",

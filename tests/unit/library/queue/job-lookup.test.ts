@@ -1,6 +1,6 @@
-/** Tests how a job is looked up by its ID. */
+/** Tests how a job is looked up by its ID below feature level 12. */
 import { expect, test } from "bun:test";
-import { findJob } from "../../../../src/library/queue/job-lookup.ts";
+import { findJob } from "../../../../src/library/queue/questions.ts";
 import { Queue } from "../../../../src/library/queue/queue.ts";
 import { entry, job, keys, runningKey, stamp, useScriptedHost } from "./scripted-host.ts";
 

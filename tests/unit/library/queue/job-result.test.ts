@@ -46,10 +46,18 @@ const compacted = failure("compacted");
 
 test.each([
   ["the completed job is retained", put(completed(idKey)), 7],
-  ["the result is announced", put(completed(resultKey)), 7],
   ["the job fails", put(entry(failedKey)), "job-failed"],
   ["the job is requeued", put(pointer), stillWaits],
-  ["an earlier result expires", emit(resultKey, deleted), stillWaits],
+  [
+    "the handler adds a job with the same ID",
+    emit(idKey, { ...pointer, type: "put", revision: 12 }, completed(resultKey, 12)),
+    7,
+  ],
+  [
+    "the job is requeued and an earlier result exists",
+    emit(idKey, { ...pointer, type: "put", revision: 12 }, completed(resultKey), pointer, waiting),
+    stillWaits,
+  ],
   ["an earlier failure is deleted", emit(failedKey, deleted), stillWaits],
   [
     "the ID key is deleted as a result is written",
@@ -93,6 +101,11 @@ test.each([
     emit(waiting.key, deleted, pointer),
     "result-not-kept",
   ],
+  [
+    "a compaction hides the deletion of the job's key",
+    emit(waiting.key, compacted, pointer),
+    "result-not-kept",
+  ],
   ["the job's key is written", emit(waiting.key, { type: "put" }, pointer), stillWaits],
   ["the watch on the ID key lags behind", emit(waiting.key, deleted), stillWaits],
 ])(
@@ -100,9 +113,9 @@ test.each([
   async (_, happen, expected) => {
     s.store(pointer, waiting);
     const result = observe(queue().result("a", { signal: s.signal, timeoutMs: 9000 }));
-    await settle();
+    await s.advance(500);
     expect([...s.watches].map(({ options }) => options)).toMatchObject(
-      [idKey, resultKey, failedKey, waiting.key].map((key) => ({ key, after: 9, atLeader: true })),
+      [idKey, failedKey, waiting.key].map((key) => ({ key, after: 9, atLeader: true })),
     );
     await happen();
     await s.advance(500);
@@ -116,11 +129,30 @@ test.each([
   },
 );
 
+test.each([
+  [{ keepIdMs: 9 }, [idKey, failedKey]],
+  [{ keepIdMs: 0, isRecent: true }, [idKey, failedKey]],
+  [{ keepIdMs: 0 }, [idKey, failedKey, resultKey]],
+  [{}, [idKey, failedKey, resultKey]],
+])(
+  "a short wait for a job with %j watches only the keys that it needs",
+  async (fields, watched) => {
+    s.store(pointer, entry(waiting.key, { ...job, ...fields }));
+    const result = observe(queue().result("a"));
+    await s.advance(249);
+    expect([...s.watches].map(({ options }) => options.key)).toEqual(watched);
+    await s.watchOf(resultKey)?.emit(deleted);
+    await put(completed(watched.includes(resultKey) ? resultKey : idKey))();
+    expect([result.value, s.watches.size, s.timers()]).toEqual([7, 0, []]);
+  },
+);
+
 test("`result` follows a job from key to key, with a backoff that doubles up to 16 s", async () => {
   s.store(pointer, waiting);
   void observe(queue().result("a"));
   await settle();
   await emit(idKey, compacted, pointer, running)();
+  await s.advance(500);
   let { key } = running;
   for (const ms of [500, 1000, 2000, 4000, 8000, 16_000, 16_000]) {
     await emit(key, deleted, pointer, entry(runningKey(ms)))();

@@ -1,9 +1,10 @@
 /** Tests how the names of all queues are discovered. */
 import { expect, test } from "bun:test";
 import { encodeKey } from "../../../../src/library/entry.ts";
-import { keyCallsOf } from "../../../../src/library/key-calls.ts";
 import { pageOfQueues } from "../../../../src/library/queue/queue-names.ts";
 import { queueNames } from "../../../../src/library/queue/queue-summary.ts";
+import { putOperation } from "../../../../src/operations/command.ts";
+import { createMemoryStore } from "../memory-store.ts";
 import { useScriptedHost } from "./scripted-host.ts";
 
 test.each([
@@ -13,30 +14,18 @@ test.each([
 ])("the queues behind many keys that are not UTF-8 and %s are found", async (_, keyOf, others) => {
   const keys = Array.from({ length: 1200 }, (_, at) => keyOf(at));
   keys.push(...["a", encodeKey("bé"), "c"].map((name) => `queue/${name}/:clock`));
-  const store = storeOf(keys);
   const expected = ["a", "bé", ...others, "c"];
-  expect(await queueNames(store, "", {})).toEqual(expected);
-  expect(await pageOfQueues(store, { prefix: "", from: "", limit: 5 }, {})).toEqual({
-    names: expected,
-    next: null,
-  });
+  for (const level of [11, 12]) {
+    const { requests, calls } = createMemoryStore({ level });
+    // The library itself cannot write these binary keys.
+    for (const key of keys) await requests.send(putOperation(key, new Uint8Array(0)));
+    expect(await queueNames(calls, "", {})).toEqual(expected);
+    expect(await pageOfQueues(calls, { prefix: "", from: "", limit: 5 }, {})).toEqual({
+      names: expected,
+      next: null,
+    });
+  }
 });
-
-/** Answers lists of these binary keys, which the library itself cannot write. */
-const storeOf = (keys: string[]) =>
-  keyCallsOf({
-    send: async ({ prefix, from, after, limit }) => {
-      const rest = keys
-        .filter((key) => key.startsWith(prefix) && key >= from && key > after)
-        .sort();
-      const items = rest.slice(0, limit).map((key) => ({ key, revision: 1, value: null }));
-      const continueAfter = rest.length > limit ? items.at(-1).key : null;
-      return { reply: { kind: "listed", items, revision: 1, continueAfter } };
-    },
-    get read() {
-      return this.send;
-    },
-  });
 
 const s = useScriptedHost();
 

@@ -10,6 +10,7 @@ import { Latches } from "../../../../src/library/host/latches.ts";
 import { floorLevel } from "../../../../src/machine/feature-level.ts";
 import { endNoteMark } from "../../../../src/operations/queues/job-record.ts";
 import { queueKeysOf } from "../../../../src/operations/queues/queue-keys.ts";
+import { isQuestionTopic } from "../../../../src/operations/queues/queue-operations.ts";
 import { formatDue } from "../../../../src/operations/queues/timed-steps.ts";
 import { idleWindow } from "../../../support/harness/idle-window.ts";
 import { createMemoryStore } from "../memory-store.ts";
@@ -119,6 +120,8 @@ function createScript() {
     "sweepQueue",
   ])
     root[call] = async (...given) => {
+      // The scripts describe a store that leaves these questions to the client.
+      if (call === "queryQueue" && isQuestionTopic(given[0].topic)) throw failure("level-too-low");
       log.push({ call, given });
       let reply = replies[call]?.(...given);
       if (reply === undefined)
@@ -132,6 +135,7 @@ function createScript() {
     const withLimits = (call) => (first, options) => root[call](first, { ...limits, ...options });
     return { ...root, get: withLimits("get"), list: withLimits("list"), txn: withLimits("txn") };
   };
+  root.origin = root;
   root.report = () => undefined;
   const addTo = (set) => (item) => set.add(item) && (() => set.delete(item));
   let now = 0;

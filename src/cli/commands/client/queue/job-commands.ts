@@ -147,22 +147,23 @@ const showCommand = command({
         });
       }
       if (id === undefined) {
-        const { cause, ...summary } = await admin.summary();
+        const explained = await admin.summary();
+        const { cause: _cause, overdueSchedules, abandonedJobs, ...summary } = explained;
         const space = await admin.space();
-        const stalls = describeStalls(await admin.stalls());
+        const stalls = describeStalls({ overdueSchedules, abandonedJobs });
         const found = await admin.suspects();
         const suspects = found.total === 0 ? undefined : found;
         return await output.print({
           text: () =>
-            formatSummary({ ...summary, cause }, space) +
+            formatSummary(explained, space) +
             (stalls.length > 0 ? `\n\n${stalls.join("\n")}` : "") +
             (suspects ? `\n\n${formatSuspects(suspects)}` : ""),
           json: () => ({ ok: true, name: queue, ...summary, bytes: space?.bytes, suspects }),
         });
       }
-      const stored = await admin.storedJob(id);
-      if (stored === null) throw noSuchJob(queue, { id });
-      const found = await admin.infoOf(stored);
+      const described = await admin.describedJob(id);
+      if (described === null) throw noSuchJob(queue, { id });
+      const { stored, info: found } = described;
       // The revision is only of use for `retry --if-revision`.
       const revision = stored.place === "failed" ? stored.entry.revision : undefined;
       await output.print({
