@@ -85,3 +85,24 @@ test.each(["list", "count"])(
       });
   },
 );
+
+test.each([
+  ["a", ["queue-query"]],
+  ["", ["list", "list", "list"]],
+])("the first keys under %j are read with %j", async (prefix, expected) => {
+  const kinds: string[] = [];
+  const read = async ({ kind }) => {
+    kinds.push(kind);
+    return { kind: "listed", revision: 1, items: [], continueAfter: null };
+  };
+  const query = {
+    kind: "queue-query",
+    topic: "first-keys",
+    prefix,
+    group: "",
+    after: "",
+    limit: 9,
+  };
+  await withinRights(read, readable)(query);
+  expect(kinds).toEqual(expected);
+});

@@ -1,9 +1,11 @@
 /** Tests the work that a store does for the questions about a queue, and the keys that delay them. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { footprintOf, roleOf } from "../../../src/client/window/footprint.ts";
+import { listJobs } from "../../../src/library/queue/job-list.ts";
 import { findJob, readJobs } from "../../../src/library/queue/questions.ts";
 import { keysReadBy } from "../../../src/operations/declarations.ts";
 import { levelOfOperation } from "../../../src/operations/levels.ts";
+import { timedNameKey, waitingKey } from "../../../src/operations/queues/queue-keys.ts";
 import { questionTopics } from "../../../src/operations/queues/queue-operations.ts";
 import { validateOperation } from "../../../src/operations/validation.ts";
 import { createMemoryStore } from "../library/memory-store.ts";
@@ -35,6 +37,14 @@ async function storeWith(count: number, keyOf = (at) => runningKey(at, at, 2 ** 
   }
   return { ...store, ask, running: machine.store.queues.running };
 }
+
+/** Returns calls that run `change` after each query. */
+const changingAfterQueries = (calls, change) => ({
+  ...calls,
+  queryQueue: (...given) => calls.queryQueue(...given).finally(() => calls.txn({ do: change })),
+});
+
+const allOf = (state: string) => ({ state, group: undefined, limit: Infinity, after: "" });
 
 test("the work for a lookup or a count does not depend on the number of running jobs", async () => {
   const costs = [];
@@ -90,13 +100,8 @@ test("the jobs that a list leaves out limit its page, and are charged", async ()
 
 test("all pages of a list show the revision of the first page", async () => {
   const { calls } = await storeWith(3, undefined, { data: "x".repeat(400_000) });
-  const queryQueue = async (...given) => {
-    const page = await calls.queryQueue(...given);
-    await calls.txn({ do: [{ delete: runningKey(2, 2, 2 ** 40) }] });
-    return page;
-  };
-  const selection = { state: "running", group: undefined, limit: Infinity, after: "" };
-  expect((await readJobs({ ...calls, queryQueue }, keys, selection, {})).jobs).toHaveLength(3);
+  const changing = changingAfterQueries(calls, [{ delete: runningKey(2, 2, 2 ** 40) }]);
+  expect((await readJobs(changing, keys, allOf("running"), {})).jobs).toHaveLength(3);
 });
 
 test.each([
@@ -144,4 +149,65 @@ test.each([
   ["groups", { revision: 0 }],
 ])("a query for %s with %j is invalid", (topic, fields) => {
   expect(validateOperation(query(topic, fields))).toBe("invalid-queue-step");
+});
+
+test("a search finds a job that moves behind its cursor between two pages [slow]", async () => {
+  const keyOf = (at) => keys.waiting + stamp(at);
+  const { calls } = await storeWith(5100, keyOf);
+  const moved = { put: keys.waiting + stamp(0, 9), value: { ...job, id: idOf(5099) } };
+  const changing = changingAfterQueries(calls, [{ delete: keyOf(5099) }, moved]);
+  expect((await findJob(changing, keys, idOf(5099), {})).job?.entry.key).toBe(keyOf(5099));
+});
+
+test("the waiting jobs come from the current revision, and a requeued job is listed once", async () => {
+  const keyOf = (at) => keys.waiting + stamp(0, at);
+  const { calls } = await storeWith(3, keyOf, { data: "x".repeat(400_000) });
+  const requeue = [{ delete: keyOf(0) }, { put: keyOf(9), value: { ...job, id: idOf(0) } }];
+  const root = changingAfterQueries(calls, requeue);
+  const query = spyOn(root, "queryQueue");
+  const jobs = await listJobs({ root }, keys, { state: "waiting" });
+  expect(jobs.map(({ id }) => id)).toEqual([0, 1, 2].map(idOf));
+  expect(query.mock.calls.map(([{ revision }]) => revision)).toEqual([0, 0]);
+});
+
+test("a failed job is not listed under a time that was indexed only at a later revision", async () => {
+  const { calls, ask } = await storeWith(1, () => `${keys.failed}a`, { end: { finishedAt: 5 } });
+  const { revision } = ask("failed-jobs");
+  await calls.txn({ do: [{ put: timedNameKey(keys.failure, 5, "a"), value: "" }] });
+  const counts = [{ revision }, {}].map((at) => ask("failed-jobs", at).items.length);
+  expect(counts).toEqual([0, 1]);
+});
+
+test.each([
+  ["one note with 6,000 IDs", [times(6000, idOf)]],
+  ["three large notes", times(3, () => ["x".repeat(400_000)])],
+])("a page ends early at %s of jobs that are gone", async (_, notes) => {
+  const { calls, ask } = await storeWith(0);
+  await calls.txn({ do: notes.map((value, at) => ({ put: keys.recent + stamp(at), value })) });
+  expect(ask("completed-jobs").continueAfter).toBeString();
+  expect(await readJobs(calls, keys, allOf("completed"), {})).toEqual({ jobs: [], next: null });
+});
+
+test("a summary considers the lowest priority, and jobs that no worker has sorted yet", async () => {
+  const { calls, ask } = await storeWith(0);
+  const { realTime } = await calls.readTime();
+  const add = (ageMs, rank, part) => {
+    const key = waitingKey(keys, { stamp: stamp(realTime - ageMs), rank }, part);
+    return calls.txn({ do: [{ put: key, value: job }] });
+  };
+  await add(5, 1, "later");
+  expect(ask("summary")).toMatchObject({ oldestWaitingMs: 5, cause: "no-worker" });
+  await add(1, 1, "ready");
+  await add(70, 2, "ready");
+  expect(ask("summary").oldestWaitingMs).toBe(70);
+});
+
+test("a client asks the node again soon after the level has been raised", async () => {
+  const { calls, machine } = createMemoryStore({ level: 11 });
+  await findJob(calls, keys, "a", {});
+  machine.setLevel(12);
+  for (let count = 0; count < 100; count++) await findJob(calls, keys, "a", {});
+  const query = spyOn(calls, "queryQueue");
+  await findJob(calls, keys, "a", {});
+  expect(query).toHaveBeenCalledTimes(1);
 });
