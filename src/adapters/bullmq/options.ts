@@ -141,7 +141,7 @@ export function translateOptions(
   // Without an age, only the worker's count would bound the jobs, and we cannot see whether it has one.
   const ageText =
     completed.ms === undefined
-      ? `Completed jobs are also deleted after ${idText}, unless producers pass a longer \`keepIdMs\``
+      ? `Completed jobs with an \`id\` are also deleted after ${idText}, unless producers pass a longer \`keepIdMs\``
       : `For its age, producers need \`keepIdMs: ${completed.ms}\``;
   const notes = [
     options["removeOnComplete"] === undefined &&

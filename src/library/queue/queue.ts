@@ -153,7 +153,7 @@ export class Queue<Data = unknown, Result = unknown> {
    *
    * Waiting jobs are sorted by priority, group and due time. The jobs may start in a different order,
    * because groups are served round-robin. Delayed jobs are listed soonest first. Failed jobs,
-   * and completed jobs with the same `keepIdMs`, are listed most recent first.
+   * and completed jobs that are kept equally long, are listed most recent first.
    */
   list(options: JobListOptions): Promise<JobList<Data, Result>> {
     const host = this.#host.inOneStore({});

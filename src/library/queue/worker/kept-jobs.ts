@@ -3,6 +3,7 @@
  * key that says when to delete that record.
  */
 import { endNoteMark } from "../../../operations/queues/job-record.ts";
+import { delayMsMax } from "../../arguments.ts";
 import { type JsonLimit, toJson } from "../../json-value.ts";
 import { markAbsolute } from "../../namespace.ts";
 import type { AnyTxnStep } from "../../transaction.ts";
@@ -13,6 +14,7 @@ import {
   keepIdMsDefault,
   type QueueKeys,
 } from "../jobs.ts";
+import type { Settings } from "./work-options.ts";
 
 const dataBytesMax = 16 << 10;
 /** @internal */
@@ -21,6 +23,12 @@ export const resultLimit: JsonLimit = {
   rule: "at most 262144 characters of JSON",
 };
 const encoder = new TextEncoder();
+
+/**
+ * @internal How long a worker with a `keepCompletedCount` keeps a job under `recent/`. In practice,
+ * only the count or the size limit (upkeep.ts) deletes such a job.
+ */
+export const countedKeepMs = delayMsMax;
 
 /**
  * @internal Encodes the record of a completed job. If the job's data is too large, the data is left
@@ -98,9 +106,11 @@ export function keepSteps(
   keys: QueueKeys,
   { id, keepIdMs, isRecent }: JobRecord,
   value: Uint8Array | null,
+  { keepCompletedCount }: Pick<Settings, "keepCompletedCount">,
 ): AnyTxnStep[] {
   if (keepIdMs === undefined) return [];
-  const delayMs = isRecent && value !== null ? keepIdMsDefault : keepIdMs;
+  const recentMs = Number.isFinite(keepCompletedCount) ? countedKeepMs : keepIdMsDefault;
+  const delayMs = isRecent && value !== null ? recentMs : keepIdMs;
   if (delayMs === 0) return [markAbsolute({ delete: keys.id + id })];
   const note = markAbsolute({
     schedule: isRecent ? keys.recent : keys.done,

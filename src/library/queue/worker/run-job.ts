@@ -255,7 +255,7 @@ export class JobRun {
    * conflict and the handler should run again.
    */
   async #commit(conditions: TxnCondition[], steps: AnyTxnStep[]): Promise<boolean> {
-    const { host, keys, completions, fullStore, reports } = this.#runner;
+    const { host, keys, settings, completions, fullStore, reports } = this.#runner;
     const taken = this.#taken;
     const { record } = taken;
     this.#returnedAt = host.clock.now();
@@ -271,7 +271,7 @@ export class JobRun {
     const isKept = !isAddedAgain && keepsIdKey(record);
     const alone = (change: Change) => sendChange(host.boat, change);
     const complete = async (value: Uint8Array | null, send = alone) => {
-      const after = isAddedAgain ? [] : keepSteps(keys, record, value);
+      const after = isAddedAgain ? [] : keepSteps(keys, record, value, settings);
       if (!isKept && value !== null) after.push(resultStep(keys, record.id, value));
       const outcome = await taken.complete(conditions, [...before, ...steps, ...after], {
         send,

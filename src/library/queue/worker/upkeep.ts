@@ -8,12 +8,15 @@
  * costs nothing.
  */
 import { pluralize } from "../../../base/plural.ts";
+import { arrivalOfStamp } from "../../../operations/queues/queue-keys.ts";
+import { formatDue } from "../../../operations/queues/timed-steps.ts";
 import { itemBytes } from "../../../operations/sizes/size-rules.ts";
 import type { Entry } from "../../entry.ts";
 import { BoatError } from "../../errors.ts";
 import { Alarm } from "../../host/alarm.ts";
 import type { Host } from "../../host/host.ts";
 import { Retries } from "../../host/retries.ts";
+import type { Range } from "../../range.ts";
 import { atOneRevision } from "../../reads.ts";
 import type { AnyTxnStep, Scheduled, TxnCondition } from "../../transaction.ts";
 import { deletionOf } from "../completed-jobs.ts";
@@ -22,6 +25,7 @@ import { countCompleted, idsOfNote, type QueueKeys, unlessFull } from "../jobs.t
 import { realignDelayedJobs } from "../moments.ts";
 import { untilAnswered } from "./completions.ts";
 import type { Reports } from "./job-reports.ts";
+import { countedKeepMs } from "./kept-jobs.ts";
 import { TakenJob } from "./taken-job.ts";
 
 const takenKeysMax = 250;
@@ -246,15 +250,31 @@ export class Upkeep {
       ]);
     });
     for (let excess = completed - done - Math.ceil((recentBytesMax * jobs) / bytes); excess > 0;) {
-      const oldest = await root.list(
-        { prefix: keys.recent },
-        { limit: Math.min(excess, trimmedNotesMax) },
-      );
+      const oldest = await this.#readOldestRecent(Math.min(excess, trimmedNotesMax));
       const notes = oldest.filter((note) => {
         excess -= idsOfNote(keys, note).length;
         return excess >= 0;
       });
       if (notes.length === 0 || !(await this.#deleteCompleted(notes))) return;
     }
+  }
+
+  /**
+   * Returns the oldest notes under `recent/`, oldest first. The keys are sorted by expiry, so the
+   * notes that are kept for `countedKeepMs` follow all others, whatever their age.
+   */
+  async #readOldestRecent(limit: number): Promise<Entry[]> {
+    const prefix = this.#keys.recent;
+    const firstCounted = prefix + formatDue(countedKeepMs);
+    const ranges: Range[] = [
+      { prefix, to: firstCounted },
+      { prefix, from: firstCounted },
+    ];
+    const pages = await Promise.all(ranges.map((range) => this.#host.root.list(range, { limit })));
+    const arrivalOf = ({ key }: Entry): string => arrivalOfStamp(key.slice(prefix.length));
+    return pages
+      .flat()
+      .sort((a, b) => (arrivalOf(a) < arrivalOf(b) ? -1 : 1))
+      .slice(0, limit);
   }
 }

@@ -65,7 +65,8 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
   /**
    * The number of completed jobs to keep. The worker deletes older ones and frees their IDs, even if
    * their `keepIdMs` has not passed. If workers use different values, the lowest one applies.
-   * Default: no limit.
+   * With a count, a job with neither `id` nor `keepIdMs` is not deleted after five minutes, but a
+   * queue still keeps only about 4 MiB of such jobs. Default: no limit.
    */
   readonly keepCompletedCount?: number;
   /**

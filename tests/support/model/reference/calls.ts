@@ -64,6 +64,7 @@ export type JobData = {
 export const doneKey = "done";
 
 export type JobRules = {
+  readonly id?: string;
   readonly priority?: number;
   readonly attempts?: number;
   readonly keepIdMs?: number;
@@ -74,7 +75,6 @@ export type JobRules = {
 export type Add = JobRules & {
   readonly kind: "add";
   readonly data: JobData;
-  readonly id?: string;
   readonly delay?: When;
 };
 

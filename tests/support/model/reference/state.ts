@@ -39,7 +39,7 @@ export type State = {
   readonly endings: Map<Job, Ending>;
 };
 
-type Ending = {
+export type Ending = {
   readonly at: number;
   readonly options: WorkerOptions;
   /** Set if the handler has snoozed the job. */

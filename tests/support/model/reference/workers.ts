@@ -4,7 +4,7 @@ import { increment } from "./keys.ts";
 import { addJob, type Job, jobsIn, laneOf } from "./queue.ts";
 import { Broken, demand } from "./replies.ts";
 import { noteStart, objectionTo, replyMs, type Situation } from "./starts.ts";
-import { hasAmpleRoom, type State } from "./state.ts";
+import { type Ending, hasAmpleRoom, type State } from "./state.ts";
 import { after, mayHavePassed, timeOfDayAt } from "./time.ts";
 
 const keepIdMsDefault = 300_000;
@@ -134,7 +134,7 @@ export function onReleased(state: State, job: Job): void {
     job.due = after(clock, snoozeMs, at);
     return;
   }
-  if (!throwsIn(job.failures + 1, data)) return complete(state, job, at);
+  if (!throwsIn(job.failures + 1, data)) return complete(state, job, ending);
   job.failures += 1;
   job.errors += 1;
   const isFinal = data.throws === "permanent" || options.minusOne === "constant";
@@ -154,10 +154,13 @@ export function onReleased(state: State, job: Job): void {
  * Completes a job. The handler's writes and the jobs that it added are committed together with the
  * completion.
  */
-function complete(state: State, job: Job, endedAt: number): void {
+function complete(state: State, job: Job, { at: endedAt, options }: Ending): void {
   const { clock } = state;
   const { keys, queue } = state.store;
-  const { keepIdMs = keepIdMsDefault } = job.rules;
+  // A worker of the previous release keeps the job for five minutes despite its count.
+  const isKeptByCount =
+    options.keepCompletedCount !== undefined && job.rules.id === undefined && !options.isReleased;
+  const { keepIdMs = isKeptByCount ? Infinity : keepIdMsDefault } = job.rules;
   job.state = "completed";
   job.completion = { from: endedAt, to: clock.real };
   job.interruptions = { least: 0, most: 0 };
@@ -169,7 +172,7 @@ function complete(state: State, job: Job, endedAt: number): void {
   const { id, data } = successorOf(job.id, job.data);
   const due = after(clock, 0, endedAt);
   const times = { due, queuedAt: clock.real, added: [...job.lastRun] };
-  addJob(queue, { id: id!, data, rules: {}, arrival: null, ...times });
+  addJob(queue, { id: id!, data, rules: { id: id! }, arrival: null, ...times });
 }
 
 /**

@@ -79,6 +79,37 @@ test("only completed jobs count, and a deleted job's ID is free", async () => {
   expect((await queue().add(0, { id: "a" })).added).toBe(true);
 });
 
+test("with a count, only a job with an `id` or a `keepIdMs` is deleted after a time", async () => {
+  const worker = await work(9, { concurrency: 9 });
+  const limited = [
+    { data: "c", id: "c" },
+    { data: "d", keepIdMs: 60_000 },
+  ];
+  await queue().addMany([...unnamed("ab"), ...limited]);
+  await t.cluster.advance("1s");
+  await worker.stop();
+  expect(await kept()).toBe("abcd");
+  await t.cluster.advance(hourMs);
+  expect(await kept()).toBe("ab");
+  await work(1);
+  await t.cluster.advance(500);
+  expect(await kept()).toBe("b");
+});
+
+test("the size limit deletes the oldest jobs first, with or without a count [slow]", async () => {
+  const text = "x".repeat(250_000);
+  async function run(letters: string, keepCompletedCount?: number): Promise<void> {
+    await using _worker = await queue().work(() => text, { keepCompletedCount });
+    for (const data of letters) await queue().result((await queue().add(data)).id);
+    await t.cluster.advance(500);
+  }
+  // Seventeen such jobs fit, and a worker checks the size after every third one.
+  await run("abcdefghijklmnopqr", 1000);
+  expect(await kept()).toBe("bcdefghijklmnopqr");
+  await run("stu");
+  expect(await kept()).toBe("efghijklmnopqrstu");
+});
+
 test("a waiting `result` gets the result of a job that is not kept", async () => {
   await queue().add(7, { id: "a", delayMs: 1000 });
   const result = queue().result("a");

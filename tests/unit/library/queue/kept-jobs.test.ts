@@ -61,6 +61,7 @@ async function storeAfter(steps) {
 }
 
 const kept = new TextEncoder().encode("kept");
+const noCount = { keepCompletedCount: Number.POSITIVE_INFINITY };
 const recent = { keepIdMs: 0, isRecent: true };
 
 test.each([
@@ -73,7 +74,7 @@ test.each([
 ])(
   "a completed job %s leaves the expected keys for the expected time",
   async (_, fields, value, id, note) => {
-    const store = await storeAfter(keepSteps(keys, { ...record, ...fields }, value));
+    const store = await storeAfter(keepSteps(keys, { ...record, ...fields }, value, noCount));
     expect(store.id).toBe(id);
     if (note !== null) {
       const [prefix, ms, text] = note;
@@ -92,7 +93,7 @@ test("recent jobs that complete in the same batch share one completion record", 
     { ...recent, id: "a" },
     { keepIdMs: 9, id: "c" },
     { ...recent, id: "b" },
-  ].map((fields) => keepSteps(keys, { ...record, ...fields }, kept));
+  ].map((fields) => keepSteps(keys, { ...record, ...fields }, kept, noCount));
   const { steps, at } = joinCompletions(keys, completions);
   // `at` holds the index of each completion's first step, which is also where its results begin.
   expect(at.map((first) => steps[first])).toEqual(completions.map(([first]) => first));
