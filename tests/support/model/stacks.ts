@@ -19,8 +19,8 @@ const withFixedStack = ({ cause: _cause, ...error }: JobError): JobError => ({
  */
 export function withFixedStacks<T>(work: () => T): T {
   const { retryAfter, fail } = TakenJob.prototype;
-  TakenJob.prototype.retryAfter = function (this: TakenJob, delayMs, error) {
-    return retryAfter.call(this, delayMs, error && withFixedStack(error));
+  TakenJob.prototype.retryAfter = function (this: TakenJob, delayMs, error, send) {
+    return retryAfter.call(this, delayMs, error && withFixedStack(error), send);
   };
   TakenJob.prototype.fail = function (this: TakenJob, error, keepFailedMs) {
     return fail.call(this, withFixedStack(error), keepFailedMs);

@@ -1,5 +1,6 @@
 /**
- * Batches the completions of jobs whose handlers did not read anything.
+ * Batches the completions of jobs whose handlers did not read anything. A worker has a second
+ * instance for retries and progress, whose order does not matter.
  *
  * Completions that become ready while a batch is in flight wait for it to finish, and are then sent
  * together in one transaction, in order. If they cannot all share a transaction, they are split
@@ -101,6 +102,11 @@ export class Completions {
     this.ended = Promise.allSettled([this.ended, result]).then(() => undefined);
     if (!this.#isSending) void this.#sendAll();
     return result;
+  }
+
+  /** Sends the waiting changes without waiting for the batches in flight, and so in any order. */
+  flush(): void {
+    while (this.#waiting.length > 0) void this.#sendBatch(this.#nextBatch());
   }
 
   async #sendAll(): Promise<void> {

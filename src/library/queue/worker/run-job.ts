@@ -22,7 +22,7 @@ import type { FullStore } from "./full-store.ts";
 import type { Reports } from "./job-reports.ts";
 import { encodeBare, encodeCompleted, encodeEnd, keepSteps } from "./kept-jobs.ts";
 import type { Rates } from "./rates.ts";
-import type { TakenJob } from "./taken-job.ts";
+import type { Send, TakenJob } from "./taken-job.ts";
 import type { Settings } from "./work-options.ts";
 
 /** The second argument of a job handler. */
@@ -58,6 +58,8 @@ export type Runner = {
   readonly handler: JobHandler;
   readonly settings: Settings;
   readonly completions: Completions;
+  /** Batches retries, snoozes and progress. Their keys are absolute. */
+  readonly updates: Completions;
   readonly fullStore: FullStore;
   readonly reports: Reports;
   readonly rates: Rates;
@@ -69,8 +71,8 @@ export type Runner = {
 };
 
 /**
- * @internal Tells the worker that the handler will not run again. The job's completion is either
- * being committed or waiting for space in the store.
+ * @internal Tells the worker that the handler will not run again. The job's completion or retry is
+ * either being committed or waiting for space in the store.
  */
 export type OnHandled = (waitsForSpace: boolean) => void;
 
@@ -109,6 +111,7 @@ export class JobRun {
   #hasSignal = false;
   /** True if the worker stopped waiting for the handler because `abortGraceMs` elapsed. */
   #isAbandoned = false;
+  #hasFreedSlot = false;
 
   constructor(runner: Runner, taken: TakenJob, onHandled: OnHandled, hasRate = false) {
     this.#hasRate = hasRate;
@@ -161,14 +164,14 @@ export class JobRun {
   }
 
   async #work(tx: Tx): Promise<void> {
-    const { handler, settings, reports } = this.#runner;
+    const { handler, settings, updates, reports } = this.#runner;
     const taken = this.#taken;
     const getSignal = (): AbortSignal => {
       this.#hasSignal = true;
       return taken.signal;
     };
     const progress = (value: unknown): Promise<void> =>
-      taken.setProgress(value).then(() => undefined, reports.onError);
+      taken.setProgress(value, updates).then(() => undefined, reports.onError);
     this.#tx = tx;
     const context: JobContext = {
       get signal() {
@@ -289,7 +292,7 @@ export class JobRun {
     // job must see those writes.
     const shared = (change: Change) => {
       const result = completions.send(change);
-      if (steps.length === 0) this.#onHandled(false);
+      if (steps.length === 0) this.#freeSlot({ waitsForSpace: false });
       return result;
     };
     const kept = {
@@ -320,7 +323,7 @@ export class JobRun {
     });
     if (outcome === null) {
       const retried = fullStore.retry(() => complete(value));
-      this.#onHandled(true);
+      this.#freeSlot({ waitsForSpace: true });
       outcome = await retried;
       // This job no longer counts toward the worker's concurrency limit, so its handler must not be
       // rerun here. Requeue the job instead.
@@ -334,6 +337,12 @@ export class JobRun {
         "ran, but was not marked as completed",
       );
     return outcome !== "conflict";
+  }
+
+  #freeSlot({ waitsForSpace }: { readonly waitsForSpace: boolean }): void {
+    if (this.#hasFreedSlot && !waitsForSpace) return;
+    this.#hasFreedSlot = true;
+    this.#onHandled(waitsForSpace);
   }
 
   async #explainRejectedCommit(error: BoatError, steps: readonly AnyTxnStep[]): Promise<void> {
@@ -362,12 +371,18 @@ export class JobRun {
   }
 
   async #onThrown(thrown: unknown): Promise<void> {
-    const { host, keys, settings, reports } = this.#runner;
+    const { host, keys, settings, updates, reports } = this.#runner;
     const taken = this.#taken;
     if (taken.loss === "cancelled") return;
     if (taken.isCut) return await taken.giveBack();
+    // Like a batched completion, a retry frees the job's slot before its commit finishes.
+    const shared: Send = (change) => {
+      const result = updates.send(change);
+      this.#freeSlot({ waitsForSpace: false });
+      return result;
+    };
     const snoozeMs = snoozeMsOf(thrown, host.unixMs());
-    if (snoozeMs !== null) return await taken.snooze(snoozeMs);
+    if (snoozeMs !== null) return await taken.snooze(snoozeMs, shared);
     if (taken.loss === "lost") {
       if (taken.blockError !== null)
         reports.onSetback(taken.blockError, taken, "was aborted and will run again");
@@ -378,7 +393,7 @@ export class JobRun {
     if (isFullError(thrown)) {
       if (isRejectedIn(keys, thrown)) explainFollowUps(thrown);
       reports.onSetback(thrown, taken, "was delayed without using up an attempt");
-      return await taken.retryAfter(fullStoreDelayMs);
+      return await taken.retryAfter(fullStoreDelayMs, undefined, shared);
     }
     const { failures } = taken.record;
     if (taken.isLastAttempt(settings.attempts) || isPermanent(thrown))
@@ -386,7 +401,7 @@ export class JobRun {
     const delayMs = await chooseBackoffMs(this.#runner, taken, thrown);
     if (delayMs === null) return await this.#fail(thrown);
     reports.onRetried(thrown, taken);
-    await taken.retryAfter(delayMs, describeThrown(thrown, failures + 1, host.unixMs()));
+    await taken.retryAfter(delayMs, describeThrown(thrown, failures + 1, host.unixMs()), shared);
   }
 
   async #fail(thrown: unknown): Promise<void> {

@@ -40,7 +40,7 @@ export type JobState =
   | { readonly kind: "isolating" }
   /** The handler is running, or may run again after a conflict. */
   | { readonly kind: "running"; readonly startedAt: number }
-  /** The handler has returned, and the completion is being committed. */
+  /** The handler has finished, and the completion or retry is being committed. */
   | { readonly kind: "committing" }
   /** A full store has refused to complete, requeue or fail the job. The request will be retried. */
   | { readonly kind: "waiting-for-space" }

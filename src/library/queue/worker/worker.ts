@@ -164,6 +164,7 @@ export class Worker {
       keys: this.#keys,
       settings: this.#settings,
       completions: new Completions(host.boat, this.#keys, { keepsOrder }),
+      updates: new Completions(host.root, this.#keys, { keepsOrder: false }),
       rates: new Rates(host, this.#keys, this.#settings.limit),
       onKeptRecent: (bytes) => this.#upkeep.onKeptRecent(bytes),
       onKept: () => this.#completedLimit.onJobKept(),

@@ -63,6 +63,7 @@ async function run(
     fullStore,
     handler: (_, context) => handler(context, taken),
     completions: new Completions(s.root, keys, { keepsOrder: true }),
+    updates: new Completions(s.root, keys, { keepsOrder: false }),
     reports: new Reports(host, keys, settings),
     onKept() {},
     onKeptRecent: (bytes) => keptBytes.push(bytes),

@@ -147,7 +147,11 @@ function createScript() {
     timeoutMs: 5000,
     startTimeoutMs: () => 7000,
     closed: closing.signal,
-    clock: { now: () => now, scheduleAt: (at, call) => addTo(timers)({ at, call }) },
+    clock: {
+      now: () => now,
+      scheduleAt: (at, call) => addTo(timers)({ at, call }),
+      defer: (call) => queueMicrotask(call),
+    },
     unixMs: () => epoch + now,
     random: { below: (bound: number) => bound / 2 },
     wait: (promise) => promise,

@@ -2,6 +2,7 @@
 
 import { expect, test } from "bun:test";
 import { Queue } from "../../../../src/library/queue/queue.ts";
+import { Completions } from "../../../../src/library/queue/worker/completions.ts";
 import { takeJobs } from "../../../../src/library/queue/worker/job-source.ts";
 import { LongLeases } from "../../../../src/library/queue/worker/long-leases.ts";
 import { TakenJob } from "../../../../src/library/queue/worker/taken-job.ts";
@@ -199,20 +200,49 @@ test.each([renewed, refused()])(
 test("progress updates are coalesced, survive a renewal, and are cleared when the job is released", async () => {
   const { store, taken } = await holdStored();
   const [slow, before] = [Promise.withResolvers(), s.sent("txn").length];
+  const batches = new Completions(s.root, keys, { keepsOrder: false });
   s.beforeTxn(() => slow.promise);
   for (const progress of [1, 2, 3]) {
-    void taken.setProgress(progress);
+    void taken.setProgress(progress, batches);
     await settle();
   }
   slow.resolve();
   await settle();
   expect(s.sent("txn")).toHaveLength(before + 2);
   expect((await queue().get("a")).progress).toBe(3);
-  await taken.setProgress(4);
+  await taken.setProgress(4, batches);
   await s.advance(300);
   expect(await store.values(keys.running)).toEqual([{ ...job, progress: 4 }]);
   await taken.giveBack();
   expect(await store.values(keys.waiting)).toEqual([job]);
+});
+
+test("a renewal does not wait for another job's progress", async () => {
+  const { store, taken } = await holdStored();
+  const batches = new Completions(s.root, keys, { keepsOrder: false });
+  s.beforeTxn(() => new Promise(() => {}));
+  void batches.send({ do: [] });
+  await settle();
+  void taken.setProgress(1, batches);
+  await s.advance(299);
+  expect(await store.values(keys.running)).toEqual([job]);
+  await s.advance(1000);
+  expect([taken.loss, await store.values(keys.running)]).toEqual([null, [{ ...job, progress: 1 }]]);
+});
+
+test("a progress update that waits for an earlier one is not sent if the run ends first", async () => {
+  const { taken } = await holdStored();
+  const [slow, before] = [Promise.withResolvers(), s.sent("txn").length];
+  const batches = new Completions(s.root, keys, { keepsOrder: false });
+  s.beforeTxn(() => slow.promise);
+  void taken.setProgress(1, batches);
+  await settle();
+  const second = taken.setProgress(2, batches);
+  await settle();
+  const ended = taken.giveBack();
+  slow.resolve();
+  await Promise.all([second, ended]);
+  expect(s.sent("txn")).toHaveLength(before + 2);
 });
 
 test("a progress value that is too long is rejected", async () => {
