@@ -145,6 +145,7 @@ export class Boat {
         timeoutMs,
         closed,
         window: calls.window,
+        level: () => calls.client.level,
         startTimeoutMs: calls.startTimeoutMs,
         onStoreReplaced: calls.connection.onStoreReplaced,
         whenReconnected: new Reconnection(calls.connection, machine.clock).after,

@@ -168,12 +168,19 @@ export type TxnTimedStep =
       readonly rate?: { readonly jobs: number; readonly windowMs: number } | undefined;
       /** @internal */
       readonly suspects?: { readonly crashes: number; readonly jobs: number } | undefined;
+      /** @internal */
+      readonly freeSlots?: number | undefined;
     }
   /**
    * Counts a call against a rate limit, unless the call would exceed the limit. `admit` is the name
    * of the key that stores the rate limit. If `mode` is given, the result includes `resetMs`.
    */
-  | ({ readonly admit: string; readonly mode?: "count" | "look" | "refund" } & Rate);
+  | ({
+      readonly admit: string;
+      readonly mode?: "count" | "look" | "refund";
+      /** @internal */
+      readonly claimAgeMs?: number | undefined;
+    } & Rate);
 
 /** The result of a `schedule` or `take` step. */
 export type Scheduled = {
@@ -486,8 +493,8 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
   const allow = (...fields: string[]): void => checkFields(step, fields, call, `\`${path}\``);
   const key = (text: string, name: string): string => checkedKey(text, fieldOf(path, name));
   if ("admit" in step) {
-    allow("admit", "limit", "windowMs", "cost", "mode");
-    const { mode } = step;
+    allow("admit", "limit", "windowMs", "cost", "mode", "claimAgeMs");
+    const { mode, claimAgeMs } = step;
     if (mode !== undefined && !admitModes.includes(mode))
       throw fieldError(
         fieldOf(path, "mode"),
@@ -495,7 +502,7 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
       );
     const admitKey = key(step.admit, "admit");
     const { limit, windowMs, cost } = checkRate(step, call, `${path}.`);
-    return { kind: "admit", key: admitKey, limit, windowMs, cost, mode };
+    return { kind: "admit", key: admitKey, limit, windowMs, cost, mode, claimAgeMs };
   }
   const clock = step.clock === undefined ? "" : key(step.clock, "clock");
   const moment = "schedule" in step ? step.runAt : undefined;
@@ -515,6 +522,7 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
       "withGroups",
       "rate",
       "suspects",
+      "freeSlots",
     );
     const { listKeysMax } = storeLimits;
     const limit =
@@ -534,6 +542,7 @@ function toTimedStep(step: TxnTimedStep, path: string): TxnOperation {
       rateWindowMs: step.rate?.windowMs,
       suspectCrashes: step.suspects?.crashes,
       suspectsMax: step.suspects?.jobs,
+      freeSlots: step.freeSlots,
     };
   }
   allow(

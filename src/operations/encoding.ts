@@ -205,6 +205,8 @@ const operationFields = {
       windowMs: uint,
       cost: uint,
       mode: optional(oneOf({ count: 0, look: 1, refund: 2 })),
+      // This field requires feature level 12.
+      claimAgeMs: optional(uint),
     },
   ],
   access: [60, { change: accessChangeSchema }],
@@ -309,6 +311,8 @@ const uncheckedOperation: Schema<Operation> = union({
       suspectCrashes: optional(uint),
       suspectsMax: optional(uint),
       needsLevel6: optional(isSet),
+      // This field requires feature level 12.
+      freeSlots: optional(uint),
     },
   ],
 }).convert<Operation>(

@@ -43,6 +43,7 @@
  *    within their share give way only to ordinary data, after caches and the data of jobs
  *    (space/eviction-order.ts). The topics of "queue-query" that find, list, count and summarize
  *    jobs.
+ *    `freeSlots` in "take" and `claimAgeMs` in "admit", for prefetching under a rate (rate-window.ts).
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */
@@ -65,6 +66,7 @@ import {
   hasFourthLevelField,
   hasSixthLevelField,
   hasThirdLevelField,
+  hasTwelfthLevelField,
 } from "./queues/timed-steps.ts";
 import { operandsOf, validateOperation } from "./validation.ts";
 
@@ -171,6 +173,7 @@ function levelAsStep(step: Operation): number {
 function levelOfFields(operation: Operation): number {
   if (operation.kind === "txn" && operation.term !== undefined) return 12;
   if (operation.kind === "queue-query" && isQuestionTopic(operation.topic)) return questionsLevel;
+  if (hasTwelfthLevelField(operation)) return 12;
   if (operation.kind === "lease-revoke" && operation.untilRevision !== undefined) return 11;
   if (operation.kind === "access" && operation.change.kind === "revoke-key-by-id") return 11;
   if (operation.kind === "sweep" && operation.untilMs !== undefined) return 11;

@@ -334,6 +334,7 @@ const syntaxes: Readonly<
       "suspect-crashes": ["suspectCrashes", integerField("number of crashes")],
       suspects: ["suspectsMax", integerField("number of jobs")],
       "needs-level-6": ["needsLevel6", flagField],
+      "free-slots": ["freeSlots", integerField("number of jobs")],
       ...timeScaleOptions,
     },
     defaults: { delayMs: 0, limit: 1 },
@@ -345,6 +346,7 @@ const syntaxes: Readonly<
     options: {
       cost: ["cost", integerField("cost", 1)],
       ...choiceOptions("mode", admitModes),
+      "claim-age": ["claimAgeMs", integerField("age in milliseconds")],
     },
     defaults: { cost: 1 },
   },

@@ -42,6 +42,7 @@ import {
   hasFourthLevelField,
   hasSixthLevelField,
   hasThirdLevelField,
+  hasTwelfthLevelField,
   isTimedStep,
   keysOfTimedStep,
   labelBytesMax,
@@ -236,6 +237,8 @@ function validateTimedStep(step: TimedStep, limits: StoreLimits): InvalidOperati
   }
   if (bytes > limits.requestBytesMax) return "request-too-large";
   if (step.kind === "admit") {
+    if (!isUint48(step.claimAgeMs ?? 0)) return "number-out-of-range";
+    if (step.claimAgeMs !== undefined && step.mode !== "refund") return "invalid-queue-step";
     const isValid = [step.limit, step.cost].every((count) => isUint48(count) && count >= 1);
     return isValid ? validateTtl(step.windowMs, limits) : "count-out-of-range";
   }
@@ -250,7 +253,10 @@ function validateTimedStep(step: TimedStep, limits: StoreLimits): InvalidOperati
     return arrival.length > arrivalMax ? "key-too-long" : validateValue(step.value, limits);
   }
   const isOfQueue =
-    hasFourthLevelField(step) || hasFifthLevelField(step) || hasSixthLevelField(step);
+    hasFourthLevelField(step) ||
+    hasFifthLevelField(step) ||
+    hasSixthLevelField(step) ||
+    hasTwelfthLevelField(step);
   if (isOfQueue && !isValidQueueTake(step, limits)) return "invalid-queue-step";
   if ((step.label ?? "").length > labelBytesMax) return "key-too-long";
   return step.limit === 0 ? null : validateLimit(step.limit, limits);
@@ -277,6 +283,7 @@ function isValidQueueTake(
   const queue = queueOfTake(step);
   if (!withGroups || queue === undefined || ranked !== queueKeysOf(queue).ranked) return false;
   if (!isUint48(step.suspectCrashes ?? 0) || !isUint48(step.suspectsMax ?? 0)) return false;
+  if (!isUint48(step.freeSlots ?? 0)) return false;
   if ((step.rateJobs ?? step.rateWindowMs) === undefined) return true;
   return isUint48(rateJobs) && rateJobs >= 1 && validateTtl(rateWindowMs, limits) === null;
 }

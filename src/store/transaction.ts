@@ -39,7 +39,7 @@ import { joinLeaseId, withLeaseTag } from "../operations/lease-tags.ts";
 import { parsePlacePrefix, parseQueueKey, queueOfTake } from "../operations/queues/queue-keys.ts";
 import { affectsSlots, type QueueRules, queueRulesAt } from "../operations/queues/queue-rules.ts";
 import type { TimedReply } from "../operations/queues/timed-steps.ts";
-import { type AdmitStep, type AdmittedReply, admit } from "../operations/rate-window.ts";
+import { type AdmittedReply, admit, type StoreAdmitStep } from "../operations/rate-window.ts";
 import { type KeyTable, nextVersion } from "./keys/key-table.ts";
 import type { KeyWrite } from "./keys/key-writes.ts";
 import {
@@ -539,7 +539,7 @@ function runPlainTake(leases: TransactionLeases, view: TransactionView, step: Ta
 function runAdmit(
   leases: TransactionLeases,
   view: TransactionView,
-  step: AdmitStep,
+  step: StoreAdmitStep,
 ): AdmittedReply {
   const { key } = step;
   const stored = view.peek(key);

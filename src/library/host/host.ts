@@ -59,6 +59,8 @@ export type Host = {
   /** See `Calls.startTimeoutMs`. */
   readonly startTimeoutMs: () => number | undefined;
   readonly window: CallWindow;
+  /** Returns a lower bound on the cluster's feature level. */
+  readonly level: () => number;
   /** Aborted when the client is closed. */
   readonly closed: AbortSignal;
   /** Identifies this machine and process as the holder of a lock or job. */

@@ -1,5 +1,6 @@
 /** Cancels and reschedules jobs. */
 import { runOfKey } from "../../operations/queues/queue-keys.ts";
+import { prefetchedMsMax } from "../../operations/rate-window.ts";
 import { checkArgument, checkOptions } from "../arguments.ts";
 import { type CallOptions, callOptions } from "../calls.ts";
 import { racesLostError } from "../errors.ts";
@@ -20,7 +21,6 @@ import {
 } from "./jobs.ts";
 import { findJob, findMovedJob } from "./questions.ts";
 import type { LocatedJob } from "./stored-jobs.ts";
-import { prefetchedMsMax } from "./worker/prefetch.ts";
 
 /** @internal */
 export const signalStep = (keys: QueueKeys, signal: Signal): AnyTxnStep => ({

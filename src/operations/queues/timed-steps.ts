@@ -119,6 +119,12 @@ export type TimedStep =
        * client adds such a step to writes that only the rules of that level give a meaning.
        */
       readonly needsLevel6?: true | undefined;
+      /**
+       * How many of the `limit` jobs the worker can start at once. It would prefetch the others,
+       * which a rate limit allows only while it is at most half used (queues/take-jobs.ts).
+       * Requires feature level 12 and `withGroups`.
+       */
+      readonly freeSlots?: number | undefined;
     }
   | AdmitStep;
 
@@ -186,6 +192,13 @@ export const hasFifthLevelField = (step: { readonly kind: string }): boolean =>
 /** Returns true if the step uses a field that requires feature level 6. */
 export const hasSixthLevelField = (step: { readonly kind: string }): boolean =>
   isTimedStep(step) && step.kind === "take" && step.needsLevel6 === true;
+
+/** Returns true if the step uses a field that requires feature level 12. */
+export const hasTwelfthLevelField = (step: { readonly kind: string }): boolean =>
+  isTimedStep(step) &&
+  (step.kind === "admit"
+    ? step.claimAgeMs !== undefined
+    : step.kind === "take" && step.freeSlots !== undefined);
 
 export const labelBytesMax = 200;
 /**

@@ -2,7 +2,8 @@
  * `bun run verify recipes`: runs the library in the simulator with many seeds. Most seeds generate
  * a short program that is checked against a model (programs/). A few generate a concurrent run
  * (world.ts), an outage in a full store (outage.ts), or coalescing jobs (coalescing.ts), bursts of
- * messages (bursts.ts) or idle workers (idle-workers.ts) under faults.
+ * messages (bursts.ts) or idle workers (idle-workers.ts) under faults, or workers that prefetch
+ * under a rate (rate-starts.ts).
  */
 
 import { readFileSync } from "node:fs";
@@ -26,6 +27,7 @@ import { type Failure, play } from "./programs/play.ts";
 import { formatProgram, type Program } from "./programs/program.ts";
 import { latestRelease, loadRelease, releasedBuild } from "./programs/released.ts";
 import { kindOf, shrink } from "./programs/shrink.ts";
+import { runRateStarts } from "./rate-starts.ts";
 import { runRecipes } from "./world.ts";
 
 setFreedBytesMin(1);
@@ -38,7 +40,7 @@ manual. Exit code 1: a seed fails, or two features never met.`,
     first: integer("first seed (default: a random one)"),
     seeds: integer("number of seeds", { default: 1000 }),
     only: choice(
-      ["programs", "concurrent", "outages", "coalescing", "bursts", "idle-workers"],
+      ["programs", "concurrent", "outages", "coalescing", "bursts", "idle-workers", "rates"],
       "give every seed this shape",
     ),
     bail: toggle("stop at the first seed that fails"),
@@ -53,6 +55,7 @@ const seedsPerOutage = 100;
 const seedsPerCoalescingRun = 100;
 const seedsPerBurstRun = 100;
 const seedsPerIdleWorkersRun = 100;
+const seedsPerRateRun = 100;
 /**
  * The number of runs at which coverage is enforced: every pair of features must have been exercised
  * together, and every counted situation must have occurred.
@@ -141,9 +144,17 @@ function runIdleWorkersOf(seed: number): boolean {
   return failure === null;
 }
 
+function runRateStartsOf(seed: number): boolean {
+  const failure = runRateStarts(seed, hasReleasedWorkers ? releasedBuild() : undefined);
+  if (failure !== null) print(`seed ${seed} of --only rates: ${describe(failure)}`);
+  return failure === null;
+}
+
 function runSeed(seed: number): boolean {
   const hasIdleWorkers = flags.only === undefined && seed % seedsPerIdleWorkersRun === 4;
   if (flags.only === "idle-workers" || hasIdleWorkers) return runIdleWorkersOf(seed);
+  const hasRates = flags.only === undefined && seed % seedsPerRateRun === 5;
+  if (flags.only === "rates" || hasRates) return runRateStartsOf(seed);
   const hasBursts = flags.only === undefined && seed % seedsPerBurstRun === 3;
   if (flags.only === "bursts" || hasBursts) return runBurstsOf(seed);
   const coalesces = flags.only === undefined && seed % seedsPerCoalescingRun === 2;

@@ -92,6 +92,7 @@ export const workerWorkload =
       takeStep(log, 5, {
         ...log.pick({}, log.fromLevel(4, { rateJobs: 3, rateWindowMs: 100 * log.pick(1, 2, 9) })),
         ...log.pick({}, log.fromLevel(5, { suspectCrashes: 1, suspectsMax: log.pick(0, 1) })),
+        ...(log.store.level >= 12 && log.pick({}, { freeSlots: 0 }, { freeSlots: 2 })),
       });
 
     /** Ends or renews a running job in one of the ways that a worker can. */

@@ -13,9 +13,11 @@ import { operationSchema } from "../../../src/operations/encoding.ts";
 import { levelOfOperation } from "../../../src/operations/levels.ts";
 import {
   groupOfSchedule,
+  rateKey,
   renewalOf,
   returnedKey,
 } from "../../../src/operations/queues/queue-keys.ts";
+import { admit } from "../../../src/operations/rate-window.ts";
 import { operationToSexp, parseOperation } from "../../../src/operations/sexpr.ts";
 import { validateOperation } from "../../../src/operations/validation.ts";
 import { KeyTable } from "../../../src/store/keys/key-table.ts";
@@ -280,6 +282,38 @@ test("the stricter of two rate limits applies, and each start counts toward both
   expect(queue.take(1, own)).toMatchObject({ ids: [0], nextMs: 0, rateRoom: 1 });
   expect(queue.take(9, own)).toMatchObject({ ids: [1], nextMs: 999, blockedBy: "rate" });
   expect(queue.take(9)).toMatchObject({ ids: [2], nextMs: 4998, blockedBy: "rate", rateRoom: 0 });
+});
+
+test.each([
+  [0, 5, "-100:5"],
+  [4, 5, "-100:5"],
+  [7, 7, "0:7"],
+  [20, 10, "0:10"],
+])(
+  "with %d free slots, a rate of 10 gives a worker %d jobs, and counts them as %s",
+  (freeSlots, count, admissions) => {
+    const queue = new Queue(12);
+    queue.add(times(20, (id) => ({ id })));
+    queue.setLimits({ rate: { jobs: 10, windowMs: 5000 } });
+    const fields = { ranked: keys.ranked, withGroups: true, freeSlots };
+    expect(levelOfOperation(queue.takeStep(20, fields))).toBe(12);
+    expect(queue.take(20, fields).ids).toHaveLength(count);
+    const window = queue.store.keys.peek(rateKey(keys)).value;
+    expect(Buffer.from(window).toString()).toBe(`limit=10 ${admissions}/5000`);
+    expect(queue.take(20, { ...fields, freeSlots: 0 }).ids).toEqual([]);
+  },
+);
+
+test.each([
+  ["a claim is recorded before a prefetching one", 12, {}, "300:2 0:1 -60:3"],
+  ["a refund skips prefetching claims", 12, { mode: "refund" }, "300:1 -60:3"],
+  ["a prefetching claim is refunded", 12, { mode: "refund", claimAgeMs: 35 }, "300:2 -60:2"],
+  ["an old one is refunded", 12, { mode: "refund", claimAgeMs: 390 }, "300:1 -60:3"],
+  ["a sign is ignored at level 11", 11, {}, "300:2 140:3 0:1"],
+])("in a queue's rate window, %s", (_, level, fields, admissions) => {
+  const stored = { value: encodeUtf8("limit=9 260:2 -100:3/5000"), elapsedMs: 40 };
+  const { value } = admit({ limit: 9, windowMs: 5000, cost: 1, ...fields }, stored, level, true);
+  expect(Buffer.from(value).toString()).toBe(`limit=9 ${admissions}/5000`);
 });
 
 test("at level 4, a schedule's group has one slot regardless of the limit, and workers are not told to retry", () => {

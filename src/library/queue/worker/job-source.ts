@@ -28,6 +28,8 @@ export type JobRequest = {
    * would be empty, and cannot see the jobs or slots of writes that have not been applied yet.
    */
   readonly expectsJobs: boolean;
+  /** How many of the jobs can start at once. Set only to prefetch under a rate limit. */
+  readonly freeSlots?: number | undefined;
 };
 
 /** @internal */
@@ -50,7 +52,7 @@ export async function takeJobs(request: JobRequest): Promise<JobReply> {
 }
 
 async function sendTake(
-  { host, keys, count, ttlMs, rate, suspects, expectsJobs }: JobRequest,
+  { host, keys, count, ttlMs, rate, suspects, expectsJobs, freeSlots }: JobRequest,
   fields: { readonly label: string; readonly time?: "cluster" },
 ): Promise<JobReply> {
   const step = {
@@ -63,6 +65,7 @@ async function sendTake(
     withGroups: true,
     rate,
     suspects,
+    freeSlots,
     ...fields,
   } as const;
   const root = host.root.within({ ...untilAnswered, isClaim: !expectsJobs });

@@ -7,18 +7,13 @@
  * jobs take so long that this job might not start within `prefetchedMsMax`, the worker does not
  * prefetch it.
  */
+import { prefetchedMsMax } from "../../../operations/rate-window.ts";
 
 /**
  * Request durations are capped at this value when the prefetch count is computed. A longer duration
  * is more likely due to a failover than to network latency.
  */
 const requestMsMax = 20;
-
-/**
- * @internal A prefetched job that has not started within this time is requeued, because another
- * worker may be idle.
- */
-export const prefetchedMsMax = 100;
 
 /** @internal */
 export class Prefetch {

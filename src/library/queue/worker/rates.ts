@@ -2,32 +2,68 @@
  * Keeps rate limits consistent with the actual number of handler calls. The store charges a job
  * against the limits once, when a worker claims it. If the handler is never called, the worker
  * refunds the charge. If a conflict makes the handler run again, the worker adds another charge.
+ * This file also decides whether the worker may prefetch jobs under a limit.
  */
 import { limitKey, rateKey } from "../../../operations/queues/queue-keys.ts";
+import { ratePrefetchLevel } from "../../../operations/rate-window.ts";
 import { type Host, sleep } from "../../host/host.ts";
 import type { Admission } from "../../transaction.ts";
 import type { QueueKeys } from "../jobs.ts";
 import { readLimits } from "../queue-limits.ts";
 import { untilAnswered } from "./completions.ts";
+import type { JobReply, JobRequest } from "./job-source.ts";
 import type { JobLimit } from "./work-options.ts";
 
 type Window = { readonly admit: string; readonly limit: number; readonly windowMs: number };
 
+/** @internal The charge for the jobs of one claim. Times are on the local clock. */
+export type Charge = {
+  readonly requestedAt: number;
+  /** When the reply arrived. Set only if the claim included prefetched jobs. */
+  readonly prefetchedAt: number | undefined;
+};
+
 /** @internal */
 export class Rates {
+  /**
+   * True from when a limit blocks the worker or refuses to prefetch, until the backlog is gone.
+   * Prefetching again in each window would lower the rate that the queue reaches.
+   */
+  isNearLimit = false;
+  #hasRate = false;
   readonly #host: Host;
   readonly #keys: QueueKeys;
   readonly #workerLimit: JobLimit | undefined;
-  /**
-   * The next batch of rate limit refunds, which has not been sent yet. `requestedAt` holds the time
-   * at which each refunded job was requested.
-   */
-  #next: { readonly requestedAt: number[]; readonly done: Promise<void> } | null = null;
+  /** The next batch of refunds, which has not been sent yet. It has one charge for each job. */
+  #next: { readonly charges: Charge[]; readonly done: Promise<void> } | null = null;
 
   constructor(host: Host, keys: QueueKeys, workerLimit: JobLimit | undefined) {
     this.#host = host;
     this.#keys = keys;
     this.#workerLimit = workerLimit;
+  }
+
+  /** True if a limit applied to the last claim, and the store can count prefetched jobs. */
+  get countsPrefetching(): boolean {
+    return this.#hasRate && this.#host.level() >= ratePrefetchLevel;
+  }
+
+  /** Returns the charge for the claimed jobs, or null if no rate limit applies. */
+  onTaken(
+    { count, freeSlots = count }: Pick<JobRequest, "count" | "freeSlots">,
+    { entries, nextMs, blockedBy, rateRoom }: JobReply,
+    requestedAt: number,
+  ): Charge | null {
+    // The reply to a declined claim, or from a paused queue, says nothing about the limits.
+    if (rateRoom === undefined && entries.length === 0) return null;
+    this.#hasRate = rateRoom !== undefined;
+    const isPrefetch = entries.length > freeSlots;
+    const isRefused = count > freeSlots && !isPrefetch && nextMs === 0;
+    const isDrained = nextMs !== 0 && blockedBy === undefined;
+    if (!this.#hasRate || isDrained) this.isNearLimit = false;
+    else if (isRefused || blockedBy === "rate") this.isNearLimit = true;
+    if (!this.#hasRate) return null;
+    return { requestedAt, prefetchedAt: isPrefetch ? this.#host.clock.now() : undefined };
   }
 
   async #readWindows(): Promise<Window[]> {
@@ -50,16 +86,16 @@ export class Rates {
    * Refunds the rate limit charge for one job. Refunds for jobs that are requeued together are sent
    * in a single request.
    */
-  refund(requestedAt: number): Promise<void> {
+  refund(charge: Charge): Promise<void> {
     if (this.#next === null) {
-      const times: number[] = [];
-      this.#next = { requestedAt: times, done: this.#sendRefund(times) };
+      const charges: Charge[] = [];
+      this.#next = { charges, done: this.#sendRefund(charges) };
     }
-    this.#next.requestedAt.push(requestedAt);
+    this.#next.charges.push(charge);
     return this.#next.done;
   }
 
-  async #sendRefund(requestedAt: readonly number[]): Promise<void> {
+  async #sendRefund(charges: readonly Charge[]): Promise<void> {
     const windows = await this.#readWindows().finally(() => {
       this.#next = null;
     });
@@ -67,10 +103,14 @@ export class Rates {
     const steps = windows.flatMap((window) => {
       // Skip jobs that have already aged out of the rate limit window. Refunding them would wrongly
       // remove newer job starts from the count.
-      const { length } = requestedAt.filter((at) => now - at < window.windowMs);
-      return length === 0
-        ? []
-        : { ...window, cost: Math.min(length, window.limit), mode: "refund" as const };
+      const counted = charges.filter(({ requestedAt }) => now - requestedAt < window.windowMs);
+      const byClaim = Map.groupBy(counted, ({ prefetchedAt }) => prefetchedAt);
+      return Array.from(byClaim, ([prefetchedAt, { length }]) => ({
+        ...window,
+        cost: Math.min(length, window.limit),
+        mode: "refund" as const,
+        claimAgeMs: prefetchedAt === undefined ? undefined : Math.floor(now - prefetchedAt),
+      }));
     });
     if (steps.length === 0) return;
     // Wake the workers that are waiting on the rate limit, so that they do not sleep until the

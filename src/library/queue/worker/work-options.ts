@@ -122,7 +122,7 @@ export type WorkOptions<Data = unknown, Result = unknown> = CallOptions & {
   readonly isolateAfterCrashes?: number;
   /**
    * The maximum number of jobs to prefetch, or 0. The worker only prefetches while jobs are short and
-   * no rate limit applies. Default: 500. `keepCompletedCount` caps it at 50.
+   * every rate limit is at most half used. Default: 500. `keepCompletedCount` caps it at 50.
    */
   readonly prefetch?: number;
 };
@@ -205,10 +205,7 @@ export function checkWorkOptions(options: WorkOptions): {
     const isValid = listener === undefined || typeof listener === "function";
     checkValue(listener, isValid, `\`${name}\` must be a function`, call);
   }
-  // A rate limit disables prefetching, because a prefetched job would count against the limit
-  // before it actually starts.
   const prefetchMax = Number.isFinite(keepCompletedCount) ? countedPrefetchMax : prefetch;
-  const ahead = limit === undefined ? Math.min(prefetch, prefetchMax) : 0;
   return {
     settings: {
       concurrency,
@@ -227,7 +224,7 @@ export function checkWorkOptions(options: WorkOptions): {
       keepFailedCount,
       keepCompletedCount,
       ttlMs: checkTtl(ttlMs, { call, name: "ttlMs" })!,
-      prefetch: ahead,
+      prefetch: Math.min(prefetch, prefetchMax),
       onError,
       onCompleted,
     },

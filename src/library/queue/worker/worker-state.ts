@@ -34,7 +34,10 @@ export type JobFacts = {
 
 /** @internal The state of a job inside a worker. Times are on the local clock. */
 export type JobState =
-  /** The job is waiting for a free slot in this worker. Its lease is not being renewed. */
+  /**
+   * The job is waiting for a free slot in this worker. Its lease is not being renewed. Under a rate
+   * limit, `arrivedAt` is the time of the request, because the store may have counted the job then.
+   */
   | { readonly kind: "prefetched"; readonly arrivedAt: number }
   /** The job must run alone. It keeps its lease while it waits for the other jobs to finish. */
   | { readonly kind: "isolating" }
@@ -157,6 +160,10 @@ export const stateOf = <Job extends JobFacts>(state: WorkerState<Job>, job: Job)
 /** @internal Returns the number of jobs that count toward the concurrency limit. */
 export const busyCount = ({ counts }: WorkerState<JobFacts>): number =>
   counts.running + counts.isolating;
+
+/** @internal Returns how many more jobs could start at once. */
+export const freeSlotCount = (state: WorkerState<JobFacts>): number =>
+  state.concurrency - busyCount(state);
 
 /**
  * @internal Returns the number of jobs that the worker holds, excluding those that are waiting for

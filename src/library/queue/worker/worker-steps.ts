@@ -4,7 +4,7 @@
  * returned effects.
  */
 import { assert, must, unreachable } from "../../../base/assert.ts";
-import { prefetchedMsMax } from "./prefetch.ts";
+import { prefetchedMsMax } from "../../../operations/rate-window.ts";
 import {
   activeCount,
   busyCount,
@@ -34,6 +34,13 @@ type Taken<Job> = {
   readonly hasBacklog: boolean;
   /** True if the jobs were counted against a rate limit. */
   readonly hasRate?: boolean;
+  /**
+   * The number of free slots that the request stated, if it did. A rate limit then allows the other
+   * jobs to start within `prefetchedMsMax` of the request.
+   */
+  readonly freeSlots?: number | undefined;
+  /** True if a rate limit has too little spare capacity for prefetching. */
+  readonly isNearRate?: boolean;
   /** The number of completions that have not been sent yet. */
   readonly unsentCount: number;
 };
@@ -198,11 +205,14 @@ function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): v
   const take = must(state.take, "a reply follows a request");
   state.take = null;
   // Prefetch only if the queue has a backlog. With no backlog, prefetching would take jobs away
-  // from idle workers.
-  if (!taken.hasBacklog) state.prefetch.count = 0;
-  else state.prefetch.onTaken({ requestMs: now - take.sentAt, unsent: taken.unsentCount });
+  // from idle workers. Under a rate limit, a slow request leaves prefetched jobs no time to start.
+  const requestMs = now - take.sentAt;
+  const isTooSlow = taken.hasRate && requestMs > prefetchedMsMax / 2;
+  if (!taken.hasBacklog || taken.isNearRate || isTooSlow) state.prefetch.count = 0;
+  else state.prefetch.onTaken({ requestMs, unsent: taken.unsentCount });
+  const arrivedAt = taken.hasRate ? take.sentAt : now;
   for (const job of taken.jobs) {
-    setJobState(state, job, { kind: "prefetched", arrivedAt: now });
+    setJobState(state, job, { kind: "prefetched", arrivedAt });
     if (job.isSuspect) state.suspect = job;
     if (job.runsAlone) state.isolated = job;
   }
@@ -211,10 +221,13 @@ function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): v
     return;
   }
   for (const seen of take.signals) obey(current, seen);
+  // After a late reply, only the jobs that were counted as starting at once may use the free slots.
+  if (taken.freeSlots !== undefined && prefetchDeadline(state) <= now)
+    returnPrefetched(current, taken.freeSlots);
   startJobs(current);
   // Requeue the prefetched jobs in two cases:
   //
-  // - The jobs were counted against a rate limit. Starting them later could exceed that limit.
+  // - A rate limit counted the jobs as starting at once. Starting them later could exceed it.
   // - The worker holds a job whose lease expired on an earlier attempt. That job may crash this
   //   process, and jobs that never started must not be blamed for the crash.
   //
@@ -223,7 +236,7 @@ function onTaken<Job extends JobFacts>(current: Step<Job>, taken: Taken<Job>): v
   // requeued, it might never start.
   const { suspect, line } = state;
   const isRisky = suspect !== null || line.some((job) => job.expiries > 0);
-  if (taken.hasRate) returnPrefetched(current);
+  if (taken.hasRate && taken.freeSlots === undefined) returnPrefetched(current);
   else if (isRisky) returnPrefetched(current, suspect === null ? 0 : line.indexOf(suspect) + 1);
 }
 

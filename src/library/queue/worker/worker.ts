@@ -8,6 +8,7 @@
  */
 import { unreachable } from "../../../base/assert.ts";
 import type { StorePin } from "../../../client/stores/known-store.ts";
+import { prefetchedMsMax } from "../../../operations/rate-window.ts";
 import { checkOptions, checkValue } from "../../arguments.ts";
 import { type CallOptions, callOptions } from "../../calls.ts";
 import { BoatError, closedError } from "../../errors.ts";
@@ -28,8 +29,7 @@ import { Reports } from "./job-reports.ts";
 import { takeJobs } from "./job-source.ts";
 import { LongLeases } from "./long-leases.ts";
 import { whenPlaced } from "./places.ts";
-import { prefetchedMsMax } from "./prefetch.ts";
-import { Rates } from "./rates.ts";
+import { type Charge, Rates } from "./rates.ts";
 import { type JobHandler, JobRun, type Runner } from "./run-job.ts";
 import { Scheduler } from "./scheduler.ts";
 import { followSignals } from "./signals.ts";
@@ -38,6 +38,7 @@ import { Upkeep } from "./upkeep.ts";
 import { checkWorkOptions, type Settings, type WorkOptions } from "./work-options.ts";
 import {
   createWorkerState,
+  freeSlotCount,
   type JobFacts,
   type JobState,
   type WorkerState,
@@ -70,8 +71,8 @@ type HeldJob = JobFacts & {
   readonly runner: Runner;
   /** When the job was requested. Its lease cannot have started earlier. */
   readonly requestedAt: number;
-  /** True if the job was counted against a rate limit. */
-  readonly hasRate: boolean;
+  /** Null unless the job was counted against a rate limit. */
+  readonly charge: Charge | null;
 };
 
 /** A worker that claims jobs from a queue and runs them. Returned by `queue.work`. */
@@ -395,22 +396,23 @@ export class Worker {
   async #run(job: HeldJob): Promise<void> {
     if (!job.runsAlone) this.#hold(job);
     await this.#lastStart;
+    const hasRate = job.charge !== null;
     // The store counted the job against the rate limit when it was claimed. If the job then had to
     // wait for the other jobs, that count may belong to an earlier window.
-    if (job.runsAlone && job.hasRate && this.#host.clock.now() > job.requestedAt + prefetchedMsMax)
+    if (job.runsAlone && hasRate && this.#host.clock.now() > job.requestedAt + prefetchedMsMax)
       await job.runner.rates.admit(job.taken.signal);
     const onHandled = (waitsForSpace: boolean): void =>
       this.#dispatch({ kind: "handled", job, waitsForSpace });
     const runner = job.isSuspect
       ? { ...job.runner, handler: this.#isolation.observe(job, job.runner.handler) }
       : job.runner;
-    await new JobRun(runner, job.taken, onHandled, job.hasRate).run();
+    await new JobRun(runner, job.taken, onHandled, hasRate).run();
   }
 
   async #endAfter(job: HeldJob, work: Promise<void>): Promise<void> {
     try {
       await work;
-      if (job.hasRate && !job.taken.hasStarted) await job.runner.rates.refund(job.requestedAt);
+      if (job.charge !== null && !job.taken.hasStarted) await job.runner.rates.refund(job.charge);
     } catch (error) {
       job.runner.reports.onError(error);
     }
@@ -468,17 +470,27 @@ export class Worker {
       this.#runner = this.#createRunner(this.#runner);
     }
     const runner = this.#runner;
-    const { host } = runner;
+    const { host, rates } = runner;
     const { ttlMs, limit: rate, maxCrashes, isolateAfterCrashes } = this.#settings;
     const crashes = suspectCrashesOf(this.#settings);
     const suspects = { crashes, jobs: this.#state.suspect === null ? 1 : 0 };
     const requestedAt = host.clock.now();
     const { expectsJobs } = this.#due;
-    const request = { host, keys: this.#keys, count, ttlMs, rate, suspects, expectsJobs };
+    const freeSlots = rates.countsPrefetching ? freeSlotCount(this.#state) : undefined;
+    const request = {
+      host,
+      keys: this.#keys,
+      count,
+      ttlMs,
+      rate,
+      suspects,
+      expectsJobs,
+      freeSlots,
+    };
     const reply = await takeJobs(request);
     this.#takeRetries.onSuccess();
     const { entries } = reply;
-    const hasRate = reply.rateRoom !== undefined;
+    const charge = rates.onTaken(request, reply, requestedAt);
     // The reply may say that the limit on running jobs has been reached, even though this worker
     // has finished some jobs since it sent the request. In that case, request jobs again
     // immediately. Waiting for the store to announce the free slots would cost an extra round trip.
@@ -497,10 +509,11 @@ export class Worker {
       const isSuspect = expiries >= crashes;
       const runsAlone = mayIsolate && expiries >= Math.max(maxCrashes - 1, isolateAfterCrashes);
       const facts = { id, expiries, isSuspect, runsAlone, revision: entry.revision };
-      return { ...facts, taken, runner, requestedAt, hasRate };
+      return { ...facts, taken, runner, requestedAt, charge };
     });
     const unsentCount = runner.completions.waitingCount;
-    return { kind: "taken", jobs, hasBacklog, hasRate, unsentCount };
+    const rateFacts = { hasRate: charge !== null, freeSlots, isNearRate: rates.isNearLimit };
+    return { kind: "taken", jobs, hasBacklog, unsentCount, ...rateFacts };
   }
 
   /**

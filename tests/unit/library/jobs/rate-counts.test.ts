@@ -1,7 +1,7 @@
 /** Tests that a rate limit counts exactly the number of handler calls. */
 import { expect, test } from "bun:test";
-import { times, useBench } from "../recipe-support.ts";
-import { collect, useWarnings } from "./support.ts";
+import { gate, requestsOf, times, useBench } from "../recipe-support.ts";
+import { atLevel, collect, useWarnings } from "./support.ts";
 
 const t = useBench();
 useWarnings();
@@ -66,4 +66,45 @@ test("a handler rerun after a conflict counts against the rate limit and waits f
   await queue.work(handler, { onError() {} });
   await t.cluster.advance("6s");
   expect(calledAt.map((at) => Math.round((at - calledAt[0]) / 1000))).toEqual([0, 0, 5]);
+});
+
+/** Runs 200 quick jobs. Returns the number of transactions, and the milliseconds that they took. */
+async function runQuickJobs(limits: object, options = {}, boat = t.boat) {
+  const queue = boat.queue("q");
+  await queue.setLimits(limits, { merge: false });
+  await queue.addMany(times(200, (data) => ({ data })));
+  const [startedAt, done] = [t.cluster.now, gate()];
+  let left = 200;
+  const requests = await requestsOf(async () => {
+    const onCompleted = () => --left || done.open();
+    await using _worker = await queue.work(() => {}, { onCompleted, ...options });
+    await done.opened;
+  });
+  const transactions = requests.filter((name) => name === "txn").length;
+  return { transactions, ms: t.cluster.now - startedAt };
+}
+
+const ample = { jobs: 1e6, windowMs: 1000 };
+
+test.each([
+  ["the queue", { rate: ample }, {}],
+  ["the worker", {}, { limit: ample }],
+])("jobs share commits under a rate of %s that is never reached", async (_, limits, options) => {
+  const secret = await t.boat.createKey("app", { write: "app/" });
+  const boat = (await t.cluster.connect({ secret })).namespace("app/");
+  expect((await runQuickJobs(limits, options, boat)).transactions).toBeLessThanOrEqual(30);
+});
+
+test.each([
+  ["at level 11", atLevel(11)],
+  ["on a slow disk", { prepare: (server) => (server.nextSyncMs = () => 60) }],
+])("%s, a job under a rate takes only its claim and its completion [slow]", async (_, setup) => {
+  await t.restart(setup);
+  expect((await runQuickJobs({ rate: ample })).transactions).toBeWithin(400, 415);
+});
+
+test("prefetching delays a queue that needs its whole rate only once [slow]", async () => {
+  const rate = { jobs: 20, windowMs: 200 };
+  const { ms } = await runQuickJobs({ rate }, { concurrency: 2 });
+  expect(ms).toBeWithin(9 * rate.windowMs, 9 * rate.windowMs + 250);
 });

@@ -333,7 +333,7 @@ test("`setLimits` names the limit that is not a positive integer", async () => {
     );
 });
 
-test("worker options have the expected defaults, and setting `limit` disables prefetching", () => {
+test("worker options have the expected defaults", () => {
   const defaults = {
     concurrency: 1,
     attempts: 3,
@@ -349,7 +349,7 @@ test("worker options have the expected defaults, and setting `limit` disables pr
   };
   expect(checkWorkOptions({})).toEqual({ settings: defaults, limits: {} });
   expect(checkWorkOptions({ limit: { jobs: 2, windowMs: 100.5 }, timeoutMs: 7 })).toEqual({
-    settings: { ...defaults, prefetch: 0, limit: { jobs: 2, windowMs: 101 } },
+    settings: { ...defaults, limit: { jobs: 2, windowMs: 101 } },
     limits: { timeoutMs: 7 },
   });
 });

@@ -162,6 +162,7 @@ function createScript() {
     onTimeSkipped: addTo(skipListeners),
     writablePrefixes: async () => [],
     window: idleWindow(),
+    level: () => floorLevel,
     latches: new Latches(),
     workers: { running: new Set(), isDisposing: false, offers: new JobOffers() },
   };

@@ -3,10 +3,11 @@
  * random events.
  */
 import { expect, test } from "bun:test";
-import { stateOf } from "../../../../src/library/queue/worker/worker-state.ts";
+import { setJobState, stateOf } from "../../../../src/library/queue/worker/worker-state.ts";
 import {
   hasOutrunTake,
   jobsToTake,
+  prefetchDeadline,
   step,
 } from "../../../../src/library/queue/worker/worker-steps.ts";
 import { stateWith } from "./worker-states.ts";
@@ -111,3 +112,22 @@ test("a worker has outrun its request only when the last of its handlers returns
   step(state, { kind: "take-sent" }, 3);
   expect(hasOutrunTake(state)).toBe(false);
 });
+
+test.each([
+  [50, ["run a", "run b"], 8],
+  [51, ["run a", "run b"], 0],
+  [100, ["return b", "return c", "run a"], 0],
+])(
+  "under a rate, a reply after %d ms to a request with one free slot causes %j",
+  (requestMs, effects, prefetchCount) => {
+    const { state, jobs: held } = stateWith(["running"], 2, 8);
+    step(state, { kind: "take-sent" }, 0);
+    setJobState(state, held[0], null);
+    const jobs = [..."abc"].map((id) => ({ id, expiries: 0 }));
+    const rate = { hasRate: true, freeSlots: 1 };
+    const taken = { kind: "taken", jobs, hasBacklog: true, unsentCount: 0, ...rate };
+    const caused = step(state, taken, requestMs).map(({ kind, job }) => `${kind} ${job.id}`);
+    expect([caused, state.prefetch.count]).toEqual([effects, prefetchCount]);
+    expect(prefetchDeadline(state)).toBe(requestMs < 100 ? 100 : Number.POSITIVE_INFINITY);
+  },
+);
