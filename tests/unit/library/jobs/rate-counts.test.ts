@@ -20,6 +20,23 @@ test("every job that the rate limit allows starts, even if some jobs are slow", 
   expect(await queue.summary()).toMatchObject({ completed: 61, waiting: 1, blockedBy: "rate" });
 });
 
+test("prefetched jobs that a stopping worker releases do not count against the rate limit", async () => {
+  const queue = t.boat.queue("q");
+  await queue.setLimits({ rate: { jobs: 1000, windowMs: hourMs } });
+  await queue.addMany(times(100, (data) => ({ data })));
+  const slowJob = gate();
+  const worker = await queue.work(
+    ({ data }) => data === 20 && (slowJob.open() ?? t.cluster.advance(30)),
+  );
+  await slowJob.opened;
+  expect((await queue.counts()).running).toBeGreaterThan(5);
+  await worker.stop();
+  await queue.setLimits({ rate: { jobs: 23, windowMs: hourMs } });
+  const seen = await collect(queue);
+  await t.cluster.advance("1s");
+  expect(seen).toEqual([21, 22]);
+});
+
 test("a rate limit set while a worker is prefetching counts only the handler calls made after it", async () => {
   const queue = t.boat.queue("q");
   await queue.addMany(times(400, (data) => ({ data })));

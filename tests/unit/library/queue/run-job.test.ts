@@ -338,3 +338,10 @@ test("a `progress` error is reported as a worker error, and the job still comple
     [true, { result: 7, waitedMs: 20, ranMs: 30 }],
   ]);
 });
+
+test("a job frees its slot only once if its completion is rejected and it is retried", async () => {
+  const { handled } = await run(() => {}, { onError() {} });
+  await s.answer("txn", failure("not-permitted"));
+  await s.answer("txn", committed());
+  expect(handled).toEqual([false]);
+});
