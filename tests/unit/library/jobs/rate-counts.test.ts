@@ -125,3 +125,15 @@ test("prefetching delays a queue that needs its whole rate only once [slow]", as
   const { ms } = await runQuickJobs({ rate }, { concurrency: 2 });
   expect(ms).toBeWithin(9 * rate.windowMs, 9 * rate.windowMs + 250);
 });
+
+test("a worker that is refused prefetching does not keep asking for it", async () => {
+  const queue = t.boat.queue("q");
+  await queue.setLimits({ rate: { jobs: 50, windowMs: hourMs } });
+  await queue.addMany(times(49, (data) => ({ data })));
+  const requests = await requestsOf(async () => {
+    await queue.work(({ data }) => data === 40 && t.cluster.advance(300));
+    await t.cluster.advance("1s");
+  });
+  expect((await queue.summary()).completed).toBe(49);
+  expect(requests.filter((name) => name === "txn").length).toBeLessThanOrEqual(72);
+});
