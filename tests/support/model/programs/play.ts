@@ -78,7 +78,7 @@ const quotaDelayMs = 3500;
 const faultMs = 2500;
 const harmlessCall: Call = { kind: "delete", key: "absent" };
 const dayMs = 86_400_000;
-const lastWorker: Step = {
+const lastWorker: Extract<Step, { kind: "work" }> = {
   kind: "work",
   worker: 3,
   concurrency: 4,
@@ -624,6 +624,9 @@ class Player {
       mayHaveWindow = runs.length > 0 || store.queue.jobs.size > 0;
       if (runs.length > 0) continue;
       if (jobsIn(store.queue, "failed").length > 0) this.#step({ kind: "discard" });
+      // Time does not delete a job that a count keeps.
+      if (jobsIn(store.queue, "completed").some(({ keptUntil }) => keptUntil!.to === Infinity))
+        this.#step({ ...lastWorker, worker: 4, keepCompletedCount: 0 });
       follower.settle();
       // The jump must be large enough to pass timestamps that were set while the clocks were ahead.
       if (this.#liveRuns().length === 0) this.#stepClocks(1000 * dayMs);
