@@ -196,7 +196,9 @@ test.skipIf(publint === null)("publint finds no problems", async () => {
 });
 
 test.skipIf(attw === null)("the types resolve under node10, node16 and bundler", async () => {
-  expect(await run([attw!, "--no-definitely-typed", tarball()])).toContain("No problems found");
+  // Only the adapters import the internal entry point, so it has no types.
+  const flags = ["--no-definitely-typed", "--exclude-entrypoints=./internal"];
+  expect(await run([attw!, tarball(), ...flags])).toContain("No problems found");
 });
 
 test("a client from a CommonJS module has the type that an ES module expects", async () => {
