@@ -34,7 +34,10 @@ export function drawJobMove(random: Random): Operation {
 export function drawQuestion(random: Random, earlier: Revision): Operation {
   const query = { kind: "queue-query", prefix: keys.all, group: "", after: "" } as const;
   const current = { ...query, limit: 1 + random.below(3), revision: 0 as Revision };
-  const atAnyRevision = random.below(3) === 0 ? { ...current, revision: earlier } : current;
+  // At an earlier revision, a cursor can name a deleted key, which the model does not predict. All
+  // jobs therefore fit on one page.
+  const past = { ...query, limit: ids.length, revision: earlier };
+  const atAnyRevision = random.below(3) === 0 ? past : current;
   return pick<Operation>(random, [
     { ...atAnyRevision, topic: "job", id: pick(random, ids) },
     { ...atAnyRevision, topic: "job", id: pick(random, ids) },
