@@ -153,6 +153,7 @@ describe.skipIf(lacksChromium())("a question in the web UI", () => {
       queue.repeat("digest", 2, { everyMs: hourMs }),
     );
     await sees("The schedule has just changed");
+    await button(page, "Close").click();
     expect(await queue.schedules()).toMatchObject([{ data: 2 }]);
     await confirm("Remove queue", "Remove the queue", () => queue.add(1, { id: "new" }));
     await sees(/The queue was not removed.* 1 schedule deleted; 1 job deleted; left alone 1 job/);
