@@ -17,6 +17,8 @@ const requiredFields = new Set([
   "rateLimit limit",
   "refund limit",
   "reschedule delay",
+  "pauseGroup group",
+  "resumeGroup group",
 ]);
 
 /**
