@@ -8,7 +8,7 @@ import { Coverage, type CoverageName } from "../../support/simulator/coverage.ts
 import { runAndVerify, runSeed, type SimulationResult } from "../../support/simulator/run.ts";
 import type { World } from "../../support/simulator/world.ts";
 
-const seeds = 40;
+const seeds = 50;
 const steps = 900;
 
 function pass(seed: number): SimulationResult {

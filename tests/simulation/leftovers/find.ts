@@ -56,7 +56,7 @@ const lasting = names(
   "ChannelKeys.sentCount Watcher.#sentCount SnapshotPauses.#sample.journalBytes",
   // Sizes.
   "CongestionControl.#initialWindowBytes RepairServer.#chunkBytes RepairServer.#datagramBytes SnapshotManager.#writtenStateBytes",
-  "Stream.windowBytes",
+  "Stream.windowBytes Segmentation.#probeAfterBytes Journal.segmentLimit.bytes",
   "StreamReceiver.currentBytes StreamSender.#baseDatagramBytes Journal.#extensionBytes",
   "Journal.historyBytes CongestionControl.#floorBytes",
   "AddressMap.#byHost[][].channel.idleRoute.windowBytes",

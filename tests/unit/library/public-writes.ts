@@ -60,7 +60,7 @@ export const kinds = [
     others: `get list pages count history ttl now readClock mirror subscribe cache queue queues
       namespace watch lock semaphore elect leader observe lease namedKeys childKey identity status
       metrics health close dispose putIfPresent readTime queryQueue sweepQueue sweepQueueIf txnEach
-      removalRequests scope host within run report leaseWith`,
+      removalRequests scope host within run report leaseWith origin`,
   },
   {
     type: Queue,

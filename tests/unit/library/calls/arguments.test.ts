@@ -205,8 +205,11 @@ test.each([
     [{ get: "k" }, "get"],
     [{ list: {} }, "list, limit"],
     [{ increment: "k" }, "increment, by, ttlMs, expiresAt"],
-    [{ admit: "k" }, "admit, limit, windowMs, cost, mode"],
-    [take, "take, clock, into, delayMs, limit, ranked, label, time, withGroups, rate, suspects"],
+    [{ admit: "k" }, "admit, limit, windowMs, cost, mode, claimAgeMs"],
+    [
+      take,
+      "take, clock, into, delayMs, limit, ranked, label, time, withGroups, rate, suspects, freeSlots",
+    ],
     [
       schedule,
       "schedule, clock, value, delayMs, unique, rank, arrival, time, runAt, group, coalesce",
