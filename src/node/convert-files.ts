@@ -36,9 +36,9 @@ export async function convertNodeFiles(
   folder: string,
   node: NodeId,
   report: Report,
-): Promise<void> {
-  if (findFormat(1, folder, [node]).length === 0) return;
-  await convertLocked(folder, { nodes: [node], scope: "node", report });
+): Promise<ConversionResult | null> {
+  if (findFormat(1, folder, [node]).length === 0) return null;
+  return await convertLocked(folder, { nodes: [node], scope: "node", report });
 }
 
 /**

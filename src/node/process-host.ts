@@ -12,14 +12,15 @@ import { FolderClaim } from "./data-folder.ts";
 import { executableLocks, withClaimedDisk } from "./executable-claim.ts";
 import type { NodeHost } from "./node-host.ts";
 
-export const processHost: NodeHost = {
+export const processHost = (onConverted?: () => void): NodeHost => ({
   machine: thisMachine,
   ownsThreadPool: true,
   async claimFolder({ dataFolder, id }, log) {
-    await convertNodeFiles(dataFolder, id, (text) => log.info(text));
+    if ((await convertNodeFiles(dataFolder, id, (text) => log.info(text))) !== null)
+      onConverted?.();
     return FolderClaim.take(dataFolder, { purpose: "serve", nodes: [id], locks: executableLocks });
   },
-};
+});
 
 /**
  * Marks a copied journal as the original. Returns false if the journal is not a copy or does not

@@ -51,7 +51,7 @@ function start(dataFolder: string, size: number, changes = {}) {
       ...{ id, clusterId: 7, listen, advertise: listen, advertiseClient: null, peers, join: null },
       ...{ dataFolder, secretFile: null, repair: false, http: null, etcd: null },
     };
-    return startNode({ ...config, ...changes }, log, processHost);
+    return startNode({ ...config, ...changes }, log, processHost());
   });
 }
 

@@ -55,6 +55,7 @@ import {
   flagNames,
 } from "../command.ts";
 import type { CommandResult } from "../output/output.ts";
+import { withChanges } from "./client/command-changes.ts";
 import { defaultClientUrls } from "./cluster/client-urls.ts";
 import {
   checkCertificateDates,
@@ -263,7 +264,7 @@ export const nodeCommand = command({
       return acceptCopiedFiles(context, { dataFolder: config.dataFolder, nodes: [config.id] });
     }
     const { runNode } = await import("./run-node.ts");
-    return runNode(config, context.messages.colors);
+    return withChanges((changes) => runNode(config, context.messages.colors, changes));
   },
 });
 

@@ -27,12 +27,17 @@ import { formatSnapshot } from "../output/node-snapshot.ts";
 import type { Colors } from "../output/output.ts";
 import { defaultColumns } from "../output/sexpr-printer.ts";
 import { duplicateSignalMs, recordInterrupt } from "../signals.ts";
+import type { CommandChanges } from "./client/command-changes.ts";
 
 /**
  * Runs a node and resolves once the node has stopped. The node stops on SIGTERM or SIGINT, or when
  * a parent with an IPC channel, such as `cluster up`, exits.
  */
-export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitCode> {
+export async function runNode(
+  config: NodeConfig,
+  colors: Colors,
+  changes: CommandChanges,
+): Promise<ExitCode> {
   const isSupervised = isStartedByClusterUp();
   const log = withCompleteCommands(createLogger(config.logLevel), { ...config, isSupervised });
   let gateways: readonly GatewayProcess[] = [];
@@ -71,7 +76,8 @@ export async function runNode(config: NodeConfig, colors: Colors): Promise<ExitC
   }
   // We install the signal handlers before starting the node. Otherwise, a signal could kill the
   // process while the node is reading its journal.
-  const node = startNode({ ...config, gatewayProblems, isSupervised }, log, processHost);
+  const host = processHost(() => changes.recordStep("the journal was converted"));
+  const node = startNode({ ...config, gatewayProblems, isSupervised }, log, host);
   const address = await Promise.race([node.listening, node.stopped]);
   // The nodes of `cluster up` are meant to be on loopback.
   if (address && !isSupervised && isInContainer()) warnIfOnlyOnLoopback(config, log);

@@ -170,6 +170,9 @@ describe("format 1", () => {
     for (const { folder } of machines.slice(0, 2))
       cpSync(result.file, join(folder, "converted.snap"));
 
+    const mistyped = machines[0]!.words.map((word) => (word === cluster ? "000000000001" : word));
+    expect((await runExecutable(mistyped)).stderr).toContain(": the journal was converted");
+
     const nodes = machines.map(({ words }) =>
       Bun.spawn([executable, ...words], { stderr: "ignore" }),
     );

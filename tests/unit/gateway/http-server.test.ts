@@ -42,7 +42,7 @@ beforeAll(async () => {
     ...{ listen: anyPort, advertise: anyPort, advertiseClient: null },
     ...{ dataFolder: folder, secretFile: null, repair: true, http: null, etcd: null },
   };
-  node = startNode(config, createLogger("silent"), processHost);
+  node = startNode(config, createLogger("silent"), processHost());
   address = (await node.listening)!;
   await using boat = await connect({ nodes: `127.0.0.1:${address.port}`, timeoutMs: 60_000 });
   await boat.put("first", "1");

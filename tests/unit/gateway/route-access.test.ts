@@ -107,7 +107,7 @@ describe.each([true, false])("if the store has a secret: %p", (hasSecret) => {
       ...{ listen: anyPort, advertise: anyPort, advertiseClient: null },
       ...{ dataFolder: folder, secretFile, repair: true, http: null, etcd: null },
     };
-    node = startNode(config, createLogger("silent"), processHost);
+    node = startNode(config, createLogger("silent"), processHost());
     const address = await node.listening;
     target = { nodes: [{ id: 1, address }], cluster: 7, keys, datagramBytesMax: 1200 };
     const secret = formatSecret(secretOf("operator"));

@@ -41,7 +41,7 @@ function start(name, options, changes = {}) {
   const warnings = [];
   const log = { print() {}, info() {}, warn: (text) => warnings.push(text) };
   const config = { ...toNodeConfig(settings, "open"), ...changes };
-  return { ...startNode(config, log, processHost), warnings };
+  return { ...startNode(config, log, processHost()), warnings };
 }
 
 async function until(isDone) {

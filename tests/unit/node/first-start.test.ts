@@ -94,7 +94,7 @@ test("a new node that cannot list the machine's addresses logs that it cannot ch
   const settings = { id: 1, listen: `0.0.0.0:${port}`, data: join(folder, text), secretFile };
   const { promise: warning, resolve: warn } = Promise.withResolvers();
   const log = { print() {}, info() {}, warn };
-  const node = startNode(toNodeConfig({ ...settings, peers }, "open"), log, processHost);
+  const node = startNode(toNodeConfig({ ...settings, peers }, "open"), log, processHost());
   expect(await warning.finally(() => node.stop())).toMatch(new RegExp(`${text}.*AF_NETLINK`));
 });
 

@@ -40,7 +40,7 @@ async function startReplay(givenSteps?: Steps<string>) {
     disk,
     definition,
     listen,
-    machine: processHost.machine,
+    machine: processHost().machine,
     isMtuFixed: false,
     transport: { me, addresses: new Map([[me, listen]]), datagramBytesMax: 1200 },
     keys: wellKnownKeys,

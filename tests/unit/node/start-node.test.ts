@@ -39,7 +39,7 @@ const start = (dataFolder: string, port = 0, changes = {}) => {
     },
     ...{ dataFolder, secretFile: null, repair: true, http: null, etcd: null },
   };
-  return startNode({ ...config, ...changes }, createLogger("silent"), processHost);
+  return startNode({ ...config, ...changes }, createLogger("silent"), processHost());
 };
 
 test("several nodes can run in one process, install no signal handlers, and release their folder and port", async () => {
