@@ -376,3 +376,17 @@ test.each(sampled(["an import", "a restore", "a restore over later changes"], 3)
     expect(await work()).toEqual(["c1", "c2"]);
   },
 );
+
+test("an idle worker starts a job once a restore has ended its group's pause", async () => {
+  const { cluster, boat, options, backUp } = await start();
+  const [queue, seen] = [boat.queue("q"), []];
+  await queue.add(0, { id: "a", group: "g" });
+  const target = await backUp();
+  await queue.pause({ group: "g" });
+  await queue.work(({ id }) => void seen.push(id));
+  await cluster.advance("1s");
+  expect(seen).toEqual([]);
+  await restoreBackup({ ...options, target, overwrites: true });
+  await cluster.advance("1s");
+  expect(seen).toEqual(["a"]);
+});

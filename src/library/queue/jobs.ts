@@ -635,6 +635,8 @@ export type Signal = {
   readonly cancelled?: readonly string[];
   readonly isPaused?: true;
   readonly nextRunInMs?: number;
+  /** Never stored. The signal has come from a restore or an import, which can change anything. */
+  readonly isRestored?: true;
 };
 
 const isValidGroup = (group: string | undefined): boolean =>

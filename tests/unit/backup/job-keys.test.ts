@@ -51,7 +51,8 @@ test.each([
   ["waiting", false],
   ["running", true],
   ["trigger", true],
-  ["limits", false],
+  ["limits", true],
+  ["pausedGroup", false],
   ["grouped", false],
   ["groupedRunning", true],
   ["groupedTrigger", true],
@@ -64,6 +65,13 @@ test.each([
   jobs.onWritten([change("plain"), change(queue.groupedRunning, null), change(queue[kind])]);
   await jobs.wakeWorkers();
   expect(sent()).toMatchObject(wakes ? signals : []);
+});
+
+test.each(["limits", "pausedGroup"])("deleting a %s key wakes the workers", async (kind) => {
+  const { jobs, sent } = create();
+  jobs.onWritten([change(queue[kind], null)]);
+  await jobs.wakeWorkers();
+  expect(sent().map(({ success }) => success[0].key)).toEqual([queue.restored, queue.restored]);
 });
 
 test("the wake-up signals for many queues are split into several transactions", async () => {

@@ -46,7 +46,9 @@ export async function followSignals(
         );
       for await (const change of watch) {
         retries.onSuccess();
-        if (change.type === "put") onSignal(parseSignal(change), change.revision);
+        if (change.type !== "put") continue;
+        const isRestored = change.key === keys.restored;
+        onSignal(isRestored ? { isRestored } : parseSignal(change), change.revision);
       }
     } catch (error) {
       delayMs = retries.onFailure();

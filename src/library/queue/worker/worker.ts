@@ -339,6 +339,7 @@ export class Worker {
     if (typeof signal.nextRunInMs === "number") this.#scheduler.onChanged(signal.nextRunInMs);
     else if (signal.cancelled === undefined)
       for (const part of [this.#scheduler, this.#upkeep]) part.wake();
+    if (signal.isRestored) this.#due.wake();
     this.#dispatch({ kind: "signal", signal, revision });
   }
 
