@@ -5,5 +5,6 @@
  */
 export { isWidePrefix } from "./connection/named-keys.ts";
 export { checkFields, checkMissingValues } from "./library/arguments.ts";
+export { OutageGuard } from "./library/host/outage-guard.ts";
 export { checkWidePrefix } from "./library/namespace.ts";
 export { keysOfSecret } from "./library/target.ts";

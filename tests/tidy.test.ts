@@ -90,7 +90,8 @@ const interfaces: Record<string, string> = {
     restore-point restore/access restore/fit restore/restore s3/check-settings source spool stores
     target unchanged-copies writing/events writing/ownership writing/store-backup`,
   library: `abort boat calls channels/subscription embedded-node entry errors host/host
-    host/retries key-calls lease monitoring/queue-metrics queue-requests queue/job-import
+    host/outage-guard host/retries key-calls lease monitoring/queue-metrics queue-requests
+    queue/job-import
     queue/job-text queue/queue-admin queue/queue-texts running-calls status target tracing
     transaction warnings`,
   adapters: "",

@@ -5,11 +5,12 @@
  */
 
 import { RateLimiterRedis, RateLimiterRes } from "rate-limiter-flexible";
+import { OutageGuard } from "../internal.ts";
 import type { Boat } from "../library/boat.ts";
 import { BoatError } from "../library/errors.ts";
+import type { OutageTiming } from "../library/host/outage-guard.ts";
 import { type Count, Counters } from "./counters.ts";
 import { checkAdapterOptions, invalidArgument, type OptionRules } from "./options.ts";
-import { OutageGuard } from "./outage-guard.ts";
 
 type LibraryOption =
   | "points"
@@ -46,6 +47,9 @@ const rules: OptionRules = {
   },
 };
 
+/** As with Redis, `rejectIfRedisNotReady` also rejects calls during a failover. */
+const outageTiming: OutageTiming = { silentMs: 0, probeMs: 5000 };
+
 /** A limiter for rate-limiter-flexible 2.4 or later. */
 export class RateLimiterBoat extends RateLimiterRedis {
   readonly #counters: Counters;
@@ -62,7 +66,9 @@ export class RateLimiterBoat extends RateLimiterRedis {
     const counters = new Counters("RateLimiterBoat", storeClient, { prefix: "", timeoutMs });
     super(options);
     this.#counters = counters;
-    this.#guard = options.rejectIfRedisNotReady ? new OutageGuard(storeClient.host()) : null;
+    this.#guard = options.rejectIfRedisNotReady
+      ? new OutageGuard(storeClient.host(), outageTiming)
+      : null;
   }
 
   /** @internal Adds to a counter, or replaces the counter if `isReplacing` is set. */

@@ -51,7 +51,6 @@ import {
 import type { Host } from "./host/host.ts";
 import { JobOffers } from "./host/job-offers.ts";
 import { Latches } from "./host/latches.ts";
-import { Reconnection } from "./host/reconnection.ts";
 import type { Lease } from "./lease.ts";
 import type { Held, Lock, LockOptions } from "./lock.ts";
 import { type Health, type HealthOptions, Monitor } from "./monitoring/monitor.ts";
@@ -148,7 +147,7 @@ export class Boat {
         level: () => calls.client.level,
         startTimeoutMs: calls.startTimeoutMs,
         onStoreReplaced: calls.connection.onStoreReplaced,
-        whenReconnected: new Reconnection(calls.connection, machine.clock).after,
+        whenReconnected: calls.reconnection.after,
         onTimeSkipped: machine.onTimeSkipped ?? (() => () => undefined),
         clock: machine.clock,
         random: machine.random(),

@@ -116,7 +116,8 @@ export class Cache {
    * Concurrent misses of one client share one load, unless it has taken more than 30 seconds. If any
    * client writes the key or clears the cache during a load, the loaded value is not stored, and
    * later calls do not share it.
-   * If the read times out, the call emits a warning and loads the value.
+   * If the read times out, the call emits a warning and loads the value. During an outage, it does
+   * so at once, and the client runs one load for each key at a time.
    */
   async getOrLoad<T>(
     key: string,
@@ -152,7 +153,7 @@ export class Cache {
       : untilAborted(value, signal, () => abortError(signal)))) as AsJson<T>;
   }
 
-  /** Returns the entry, or null after a miss. */
+  /** Returns the entry, or null after a miss. During an outage, it fails at once. */
   async get(key: string, options: CallOptions = {}): Promise<Entry | null> {
     const call = "cache.get";
     const keyInCache = this.#encodeKey(key, call);
@@ -170,7 +171,7 @@ export class Cache {
   /**
    * Stores a value, and returns true. If the value is too large or other data fills the store,
    * returns false, and the key's previous value is deleted. A cache's first value that is too large
-   * also causes a warning.
+   * also causes a warning. During an outage, it fails at once.
    */
   async put(key: string, value: Value, options: CachePutOptions = {}): Promise<boolean> {
     const call = "cache.put";
@@ -178,7 +179,12 @@ export class Cache {
     checkOptions(options, writeOptions, call, otherNames);
     const ttlMs = checkTtl(options.ttlMs, { call, name: "ttlMs" });
     const bytes = encodeIfFits(value, call);
-    this.#host.loads.discard(storedKey);
+    const { calls, loads, reads } = this.#host;
+    if (bytes !== null && reads.outages.state === "outage") {
+      calls.checkCall(options);
+      return await reads.outages.reject();
+    }
+    loads.discard(storedKey);
     if (bytes !== null)
       return await this.#put(
         storedKey,

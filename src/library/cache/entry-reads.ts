@@ -4,19 +4,23 @@
  * reply does not repeat that value.
  */
 
-import { noIndex, noRevision } from "../../base/ids.ts";
+import { maxTime, noIndex, noRevision } from "../../base/ids.ts";
 import { cacheLevel } from "../../machine/feature-level.ts";
 import { getOperation, type Operation } from "../../operations/command.ts";
 import { checkValue } from "../arguments.ts";
 import { withStack, withStackOfCall } from "../call-stack.ts";
 import type { CallOptions, Calls } from "../calls.ts";
 import { hasCode, replyError } from "../errors.ts";
+import { OutageGuard, type OutageTiming } from "../host/outage-guard.ts";
 import { CheckSupport } from "./check-support.ts";
 import { Clears } from "./clears.ts";
 import { type EntryRead, LocalCopies, type PendingRead } from "./local-copies.ts";
 import { SharedChecks } from "./shared-checks.ts";
 
 const cacheMemoryBytesDefault = 16 << 20;
+
+/** An ordinary failover takes less than `silentMs`. The probe outlasts the pauses of a quiet site. */
+const outageTiming: OutageTiming = { silentMs: 3000, probeMs: 3_600_000 };
 
 /** @internal */
 export type CacheOptions = { readonly cacheMemoryBytes?: number | undefined };
@@ -34,10 +38,23 @@ export type ReadSettings = {
   readonly needsWrittenAt?: boolean;
 };
 
+/** Returns a guard that learns of an outage from any of the client's calls. */
+function watchForOutages(calls: Calls): OutageGuard {
+  const { client, closed, machine, reconnection } = calls;
+  const { clock, wait } = machine;
+  const host = { clock, closed, wait, whenReconnected: reconnection.afterTimeout };
+  const guard = new OutageGuard(host, outageTiming);
+  // The time before the call does not count, because an idle client has not asked for a leader.
+  calls.onFailed = (error, calledAt) =>
+    guard.onFailed(error, maxTime(calledAt, client.confirmedAt));
+  return guard;
+}
+
 /** @internal */
 export class EntryReads {
   readonly clears = new Clears();
   readonly support: CheckSupport;
+  readonly outages: OutageGuard;
   /** Null if the client keeps no entries. */
   readonly copies: LocalCopies | null;
   readonly #calls: Calls;
@@ -53,6 +70,7 @@ export class EntryReads {
     };
     this.#calls = calls;
     this.support = new CheckSupport(client);
+    this.outages = watchForOutages(calls);
     this.copies = memoryBytes === 0 ? null : new LocalCopies(memoryBytes, clocks);
     if (this.copies !== null) {
       this.#sharedChecks = new SharedChecks(calls.machine, this.copies, (prefix) =>
@@ -69,6 +87,7 @@ export class EntryReads {
   }
 
   read(key: string, options: CallOptions, settings: ReadSettings = {}): Promise<EntryRead> {
+    if (this.outages.state === "outage") return this.outages.reject();
     // A read that shares a check also shares its deadline.
     const canShare =
       options.signal === undefined &&

@@ -6,6 +6,9 @@
  * shows that no write has named the key since the load's own read. The store makes the same
  * comparison before it accepts the loaded value (store/caches/write-log.ts).
  *
+ * During an outage, no read can show that. A call then waits for the running load to end, and shares
+ * the next one.
+ *
  * Below feature level 10, the store does neither, and only this client's own writes end a load.
  */
 
@@ -15,7 +18,8 @@ import type { KeyFilter } from "../../operations/key-filter.ts";
 import { addAbortListener, removeAbortListener } from "../abort.ts";
 import type { Calls } from "../calls.ts";
 import { decodeValue, parseJson } from "../entry.ts";
-import { hasCode, quote, TimeoutError } from "../errors.ts";
+import { quote } from "../errors.ts";
+import { isUnanswered } from "../host/reconnection.ts";
 import { type JsonLimit, toJson } from "../json-value.ts";
 import { limitedWarnings } from "../warnings.ts";
 import type { EntryReads } from "./entry-reads.ts";
@@ -96,9 +100,10 @@ export class Loads {
     group.callCount += 1;
     // The loads that became overdue while this call waited for them. They can still end first.
     const overdueLoads: Promise<Json>[] = [];
+    // Any other load of the group begins after this call.
+    const earlier = group.latest;
     try {
       for (;;) {
-        const earlier = group.latest;
         const wasRunning = earlier?.state === "running";
         const read = await this.#read(group, lookup, wasRunning);
         const value =
@@ -110,10 +115,13 @@ export class Loads {
         const isCurrent =
           latest !== null &&
           (latest !== earlier || (wasRunning && this.#isUnwritten(group, latest, read)));
+        const isTimely = latest !== null && this.#calls.client.now < latest.overdueAt;
+        if (!isCurrent && isTimely && this.#mustWaitFor(latest)) {
+          await this.#share(latest).catch(() => undefined);
+          continue;
+        }
         const loaded =
-          isCurrent && this.#calls.client.now < latest.overdueAt
-            ? this.#share(latest)
-            : this.#start(group, lookup, read);
+          isCurrent && isTimely ? this.#share(latest) : this.#start(group, lookup, read);
         const json = await (overdueLoads.length === 0
           ? loaded
           : Promise.race([...overdueLoads, loaded]));
@@ -147,6 +155,11 @@ export class Loads {
     return this.#groups.get(group.key) !== group;
   }
 
+  /** In an outage, every call misses. A load for each of them would overwhelm the database. */
+  #mustWaitFor(load: Load): boolean {
+    return load.state === "running" && this.#reads.outages.state === "outage";
+  }
+
   #isUnwritten(group: Group, load: Load, read: ReadResult): boolean {
     if (read === "timed-out" || this.#isDiscarded(group)) return false;
     return this.#reads.support.state === "no" || read.writtenAt <= load.index;
@@ -175,8 +188,7 @@ export class Loads {
   }
 
   #onReadFailed(error: unknown, { cache }: Lookup): "timed-out" {
-    // The code "refused" has the class of a timeout, but means that the releases do not match.
-    if (!(error instanceof TimeoutError) || hasCode(error, "refused")) throw error;
+    if (!isUnanswered(error)) throw error;
     const text = `cannot read from the cache ${quote(cache)}, so \`getOrLoad\` loads the value`;
     this.#warn("cache-failing", `${text}: ${error.message}`);
     return "timed-out";
@@ -191,7 +203,8 @@ export class Loads {
       json: loadJson(lookup)
         .then((json) => {
           // A write would only add to an outage or a backlog, so it is skipped during either.
-          const isStored = read !== "timed-out" && !this.#calls.window.isFull;
+          const isReachable = read !== "timed-out" && this.#reads.outages.state !== "outage";
+          const isStored = isReachable && !this.#calls.window.isFull;
           if (json !== undefined && isStored && !this.#isDiscarded(group))
             this.#store(json, lookup, read);
           return json;

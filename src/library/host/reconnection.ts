@@ -15,6 +15,10 @@ import { hasCode, TimeoutError } from "../errors.ts";
 const isOutage = (error: unknown): boolean =>
   error instanceof TimeoutError && hasCode(error, "unreachable", "no-leader");
 
+/** @internal The code "refused" has the class of a timeout, but means that the releases do not match. */
+export const isUnanswered = (error: unknown): error is TimeoutError =>
+  error instanceof TimeoutError && !hasCode(error, "refused");
+
 /** @internal All tasks of a client share one read, which succeeds as soon as a leader responds. */
 export class Reconnection {
   readonly #connection: Pick<Connection, "send">;
@@ -34,15 +38,21 @@ export class Reconnection {
    * promise may never resolve if that takes longer than `backoffMs`. Returns undefined for any other
    * error.
    */
-  readonly after = (error: unknown, backoffMs: number): Promise<void> | undefined => {
-    if (!isOutage(error)) return undefined;
+  readonly after = (error: unknown, backoffMs: number): Promise<void> | undefined =>
+    isOutage(error) ? this.#whenAnswered(backoffMs) : undefined;
+
+  /** Like `after`, for any timeout. */
+  readonly afterTimeout = (error: unknown, probeMs: number): Promise<void> | undefined =>
+    isUnanswered(error) ? this.#whenAnswered(probeMs) : undefined;
+
+  #whenAnswered(backoffMs: number): Promise<void> {
     this.#waitsUntil = Math.max(this.#waitsUntil, this.#clock.now() + backoffMs);
     if (this.#reconnected !== null) return this.#reconnected.promise;
     const reconnected = Promise.withResolvers<void>();
     this.#reconnected = reconnected;
     void this.#probe().then((isBack) => isBack && reconnected.resolve());
     return reconnected.promise;
-  };
+  }
 
   /** Returns true when a node has answered, or false when no task is waiting any longer. */
   async #probe(): Promise<boolean> {
@@ -53,6 +63,7 @@ export class Reconnection {
       isBack = outcome.kind === "committed" || !outcome.failure.isTimeout;
     } while (!isBack && leftMs() > 0);
     this.#reconnected = null;
+    this.#waitsUntil = 0;
     return isBack;
   }
 }

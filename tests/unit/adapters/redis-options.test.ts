@@ -142,7 +142,8 @@ const stores: Record<string, Store> = {
         true,
         async (one) => {
           t.cluster.kill(1);
-          expect(await errorOf(one.get("k"))).toBe(await errorOf(one.get("k")));
+          await errorOf(one.get("k"));
+          expect((await errorOf(one.get("k"))).message).toContain("the call was not sent");
         },
       ],
     },

@@ -374,7 +374,7 @@ test("in an outage, calls load without writing, and the warnings are limited", a
     ),
   });
   t.cluster.restart(1);
-  await t.cluster.leader();
+  await t.cluster.advance("2s");
   expect([await read(() => 1), await stored()]).toEqual([1, 1]);
 });
 
