@@ -8,8 +8,9 @@ import { type ConnectOptions, findTarget } from "./library/target.ts";
 export { Boat } from "./library/boat.ts";
 export type { Cache, CachePutOptions, GetOrLoadOptions } from "./library/cache/cache.ts";
 export type { CallOptions, ReadOptions } from "./library/calls.ts";
+export type { Message } from "./library/channels/message.ts";
+export type { PublishOptions, PublishResult } from "./library/channels/publish.ts";
 export type {
-  Message,
   MessageHandler,
   SubscribeOptions,
   Subscription,

@@ -110,7 +110,8 @@ export const topics: readonly Topic[] = [
     introduction:
       "Send messages to other processes. For an introduction, see [the guide](../../guides/messages.md).",
     names: words(
-      "Boat.publish Boat.subscribe Subscription Message MessageHandler SubscribeOptions",
+      `Boat.publish Boat.subscribe Subscription Message MessageHandler PublishOptions PublishResult
+      SubscribeOptions`,
     ),
   },
   {

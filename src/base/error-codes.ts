@@ -40,6 +40,7 @@ export const libraryErrorCodes = [
   "level-too-low",
   "limit-out-of-range",
   "lock-lost",
+  "messages-missed",
   "name-empty",
   "no-answer",
   "no-leader",

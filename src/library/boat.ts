@@ -21,7 +21,7 @@ import {
   type Requests,
 } from "./calls.ts";
 import { MessageJoiner } from "./channels/joiner.ts";
-import { publish } from "./channels/publish.ts";
+import { type PublishOptions, type PublishResult, publish } from "./channels/publish.ts";
 import {
   type MessageHandler,
   type SubscribeOptions,
@@ -446,9 +446,16 @@ export class Boat {
   /**
    * Sends a message to the current subscribers of a channel. The message can be any value that `put`
    * accepts. One client's messages on a channel keep their order, whether or not you await them.
-   * Messages are synced to disk, but are not kept. Requires feature level 9.
+   * Messages are synced to disk, but are kept only with `keepMs`. The call then resolves to the
+   * message's ID. Requires feature level 9.
    */
-  publish(channel: string, message: Value, options: CallOptions = {}): Promise<void> {
+  publish(
+    channel: string,
+    message: Value,
+    options: PublishOptions & { readonly keepMs: number },
+  ): Promise<PublishResult>;
+  publish(channel: string, message: Value, options?: PublishOptions): Promise<void>;
+  publish(channel: string, message: Value, options: PublishOptions = {}): Promise<unknown> {
     const calls = this.#calls;
     this.#root.#joiner ??= new MessageJoiner(calls);
     return publish(
@@ -462,15 +469,25 @@ export class Boat {
    * Calls `handler` for each message that is published on a channel after this call has resolved.
    * Pass `{ prefix }` for all channels whose names start with it. Every subscriber gets the messages
    * once and in the same order, even across a failover. If it may have missed any, `onMissed` is
-   * called, and the subscription continues with new messages. Requires feature level 9.
+   * called, and the subscription continues. Pass `after` to get kept messages first. Without a
+   * handler, read the subscription with `for await`. Requires feature level 9.
    */
   subscribe(
     channel: string | { readonly prefix: string },
     handler: MessageHandler,
-    options: SubscribeOptions = {},
+    options?: SubscribeOptions,
+  ): Promise<Subscription>;
+  subscribe(
+    channel: string | { readonly prefix: string },
+    options?: SubscribeOptions,
+  ): Promise<Subscription>;
+  subscribe(
+    channel: string | { readonly prefix: string },
+    handlerOrOptions?: MessageHandler | SubscribeOptions,
+    options?: SubscribeOptions,
   ): Promise<Subscription> {
     const client = { host: this.#host, calls: this.#calls, watches: this.#watches };
-    return Subscription.open(client, { channels: channel, handler }, options);
+    return Subscription.open(client, { channels: channel, handlerOrOptions, options });
   }
 
   /**

@@ -78,13 +78,13 @@ const byName: Decisions = {
 
   ...each(
     // Timeouts, expiry and callbacks
-    `signal timeoutMs waitMs ttlMs ttl expiresAt log
+    `signal timeoutMs waitMs ttlMs ttl keepMs expiresAt log
     onError onMissed onProgress onCompleted onDuplicate onFailure`,
     "accepted",
   ),
   ...each(
     // Cursors, and the form of a result
-    "from after at limit linearizable reverse keysOnly live previous atLeader check",
+    "from fromOldest after at limit linearizable reverse keysOnly live previous atLeader check",
     "accepted",
   ),
   ...each(

@@ -226,12 +226,12 @@ function startAfter(after: number | string): WatchStart {
 }
 
 /**
- * Makes a generator's `return` and `throw` methods stop the watch's reader first. If the reader
- * kept running, those calls would queue behind a pending `next` call until another change arrived.
+ * @internal Makes a generator's `return` and `throw` methods stop its source first. If the source
+ * kept running, those calls would queue behind a pending `next` call until another item arrived.
  */
-function stoppable<T>(
+export function stoppable<T>(
   generator: AsyncGenerator<T, void>,
-  { stop }: WatchReader,
+  { stop }: { readonly stop: () => void },
 ): AsyncGenerator<T, void> {
   const stopping = <Argument>(end: (argument: Argument) => Promise<IteratorResult<T, void>>) => ({
     value: (argument: Argument) => {

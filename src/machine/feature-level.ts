@@ -51,6 +51,9 @@ export const joiningLevel: FeatureLevel = featureLevel(11);
 /** The first level at which the joined messages of several channels can share a write. */
 export const publishStepLevel: FeatureLevel = featureLevel(12);
 
+/** The first level at which a store keeps messages, so that a subscriber can resume. */
+export const keepingLevel: FeatureLevel = featureLevel(12);
+
 /** The first level at which the leader can answer an empty claim without a log entry. */
 export const claimLevel: FeatureLevel = featureLevel(12);
 

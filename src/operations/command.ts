@@ -231,6 +231,8 @@ export type Operation =
       readonly key: string;
       readonly count: number;
       readonly value: Uint8Array;
+      /** Keeps the messages for this long (kept-messages.ts). Requires feature level 12. */
+      readonly keepMs?: number | undefined;
     }
   /** Always fails, which aborts the transaction that runs it. */
   | { readonly kind: "abort" }
@@ -327,6 +329,7 @@ export type WriteOperation = Exclude<Operation, ReadOperation>;
 
 export type PutOperation = Extract<Operation, { readonly kind: "put" }>;
 export type UpdateOperation = Extract<Operation, { readonly kind: "update" }>;
+export type PublishOperation = Extract<Operation, { readonly kind: "publish" }>;
 export type GetOperation = Extract<Operation, { readonly kind: "get" }>;
 export type ListOperation = Extract<Operation, { readonly kind: "list" }>;
 export type HistoryOperation = Extract<Operation, { readonly kind: "history" }>;

@@ -55,6 +55,7 @@ import {
   type KeyRange,
   type KeyVersion,
   type Operation,
+  type PublishOperation,
   type PutCondition,
   putOperation,
   type Reply,
@@ -69,6 +70,7 @@ import { denialSchema } from "./denial.ts";
 import { identitySchema, markSchema, storeIdSchema, successorSchema } from "./identity.ts";
 import type { IncrementError } from "./increment.ts";
 import { isWellJoined } from "./joined-messages.ts";
+import { canKeep } from "./kept-messages.ts";
 import { leaseTagMax } from "./lease-tags.ts";
 import { expiryTtlsMax } from "./limits.ts";
 import { decodePutKey, decodePutValue, isPlainPut, viewPlainPut, writePut } from "./plain-put.ts";
@@ -267,8 +269,8 @@ const operationFields = {
   ],
   // The following operation requires feature level 10.
   "cache-check": [110, { key, known: revision, since: optional(index) }],
-  // The following operation requires feature level 11.
-  publish: [120, { key, count: positive, value }],
+  // The following operation requires feature level 11, and its last field requires level 12.
+  publish: [120, { key, count: positive, value, keepMs: optional(ttlMs) }],
 } as const;
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
@@ -350,8 +352,7 @@ const uncheckedOperation: Schema<Operation> = union({
     }
     if (decoded.kind === "incr-with-ttl" || decoded.kind === "incr-until")
       return { ...decoded, kind: "incr" };
-    if (decoded.kind === "publish")
-      return isChannelKey(decoded.key) && isWellJoined(decoded.key, decoded) ? decoded : undefined;
+    if (decoded.kind === "publish") return isValidPublication(decoded) ? decoded : undefined;
     if (decoded.kind === "reversed-list") return { ...decoded, kind: "list", isReversed: true };
     return decoded;
   },
@@ -361,6 +362,11 @@ const uncheckedOperation: Schema<Operation> = union({
 export const operationSchema: Schema<Operation> = uncheckedOperation.where(
   (operation) => validateOperation(operation) === null,
 );
+
+const isValidPublication = (operation: PublishOperation): boolean =>
+  isChannelKey(operation.key) &&
+  isWellJoined(operation.key, operation) &&
+  (operation.keepMs === undefined || canKeep(operation.key));
 
 function withoutNulls(fields: Record<string, unknown>, kind: TimedStep["kind"]): TimedStep {
   const step: Record<string, unknown> = { kind };

@@ -14,7 +14,7 @@ import { must } from "../base/assert.ts";
 import { noRevision } from "../base/ids.ts";
 import { readU32, writeU32 } from "../base/little-endian.ts";
 import { isChannelKey } from "./channel-keys.ts";
-import type { KeyVersion } from "./command.ts";
+import { type KeyVersion, noLease } from "./command.ts";
 
 /**
  * The limits of a write with more than one message. `bytesMax` counts the channel's key once for
@@ -87,7 +87,7 @@ export function messagesOfPut(put: KeyVersion): Uint8Array[] | null {
 export function splitChange(change: KeyVersion): KeyVersion[] {
   const messages = isJoined(change) ? messagesOfPut(change) : null;
   if (messages === null) return [change];
-  const deletion = { ...change, value: null, created: noRevision, version: 0 };
+  const deletion = { ...change, value: null, created: noRevision, version: 0, lease: noLease };
   const changes: KeyVersion[] = [];
   for (const value of messages) changes.push({ ...change, value, version: 1 }, deletion);
   changes.pop();

@@ -44,13 +44,14 @@
  *    (space/eviction-order.ts). The topics of "queue-query" that find, list, count and summarize
  *    jobs.
  *    `freeSlots` in "take" and `claimAgeMs` in "admit", for prefetching under a rate (rate-window.ts).
+ *    `keepMs` in "publish" (kept-messages.ts).
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */
 
 import { must } from "../base/assert.ts";
 import { type FeatureLevel, featureLevel } from "../base/ids.ts";
-import { questionsLevel } from "../machine/feature-level.ts";
+import { keepingLevel, questionsLevel } from "../machine/feature-level.ts";
 import {
   type Compare,
   isReversedList,
@@ -174,6 +175,7 @@ function levelOfFields(operation: Operation): number {
   if (operation.kind === "txn" && operation.term !== undefined) return 12;
   if (operation.kind === "queue-query" && isQuestionTopic(operation.topic)) return questionsLevel;
   if (hasTwelfthLevelField(operation)) return 12;
+  if (operation.kind === "publish" && operation.keepMs !== undefined) return keepingLevel;
   if (operation.kind === "lease-revoke" && operation.untilRevision !== undefined) return 11;
   if (operation.kind === "access" && operation.change.kind === "revoke-key-by-id") return 11;
   if (operation.kind === "sweep" && operation.untilMs !== undefined) return 11;

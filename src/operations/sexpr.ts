@@ -696,7 +696,13 @@ export function operationToSexp(operation: Operation): Sexp {
   if (operation.kind === "cache-check") return tagged(operation.kind, keyToSexp(operation.key));
   if (operation.kind === "publish") {
     const messages = splitMessages(operation.key, operation) ?? [operation.value];
-    return tagged(operation.kind, keyToSexp(operation.key), ...messages.map(stringOrBytes));
+    const keep = operation.keepMs === undefined ? [] : [tagged("keep-ms", operation.keepMs)];
+    return tagged(
+      operation.kind,
+      keyToSexp(operation.key),
+      ...messages.map(stringOrBytes),
+      ...keep,
+    );
   }
   if (operation.kind === "restore-begin" || operation.kind === "restore-end")
     return restoreStepToSexp(operation);

@@ -132,7 +132,11 @@ function validateOtherOperation(
     case "delete":
       return validateKey(operation.key, limits);
     case "publish":
-      return validateKey(operation.key, limits) ?? validateValue(operation.value, limits);
+      return (
+        validateKey(operation.key, limits) ??
+        validateValue(operation.value, limits) ??
+        (operation.keepMs === undefined ? null : validateTtl(operation.keepMs, limits))
+      );
     case "list":
     case "count":
       return (

@@ -68,6 +68,7 @@ import { actorOfAuthor, isDenial } from "./access/actors.ts";
 import { authorize, isLeaseVisible } from "./access/permissions.ts";
 import { answerUserQuery, applyUserChange } from "./access/user-operations.ts";
 import { checkEntry } from "./caches/check-entry.ts";
+import { affectsKeptMessages, keepMessages } from "./caches/keep-messages.ts";
 import { compactReservedChanges } from "./caches/reserved-prefix.ts";
 import { WriteLog } from "./caches/write-log.ts";
 import { applyJump, applyRestoreStep, applyStoreId } from "./identity.ts";
@@ -86,6 +87,7 @@ import {
   listKeysReversed,
   planUnboundedDeletion,
   putValue,
+  recordMessages,
   viewAt,
 } from "./keys/keyspace.ts";
 import { measurePrefixes } from "./keys/prefix-sizes.ts";
@@ -100,6 +102,7 @@ import {
   renewLeases,
 } from "./leases/lease-commands.ts";
 import { hasLease, type Lease, listLeaseKeys } from "./leases/leases.ts";
+import { TransactionLeases } from "./leases/transaction-leases.ts";
 import { dropPayloads } from "./old-levels/level-5-payloads.ts";
 import { answerQueueQuery } from "./queues/queries.ts";
 import { replyBytes } from "./reply-bytes.ts";
@@ -420,14 +423,14 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
     }
     case "txn":
       return applyTransaction(store, context, operation);
-    case "publish": {
-      // No quota applies, because the messages leave no key behind.
-      const { key, value, count } = operation;
-      const joinedCount = count > 1 ? count : undefined;
-      putValue(store, key, value, { revision, lease: noLease, joinedCount });
-      deleteKey(store, key, revision);
+    case "publish":
+      // No quota refuses messages, because they leave at most a cache entry behind.
+      recordMessages(store, operation, revision);
+      if (affectsKeptMessages(store, operation)) {
+        const leases = new TransactionLeases(store.leases, context);
+        keepMessages(store, [operation], { revision, leases });
+      }
       return { kind: "transacted", revision, branch: "then", replies: [] };
-    }
     case "schedule":
     case "take":
     case "sweep":

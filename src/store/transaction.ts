@@ -25,6 +25,7 @@ import {
   noLease,
   type Operation,
   ownExpiryOf,
+  type PublishOperation,
   type Reply,
   type StoredValue,
   type StoreLimits,
@@ -33,13 +34,14 @@ import {
   type TxnOperationReply,
 } from "../operations/command.ts";
 import { encodeInteger, expiresOnIncrement, incrementValue } from "../operations/increment.ts";
-import type { JoinedMessages } from "../operations/joined-messages.ts";
+import { isKeptKey } from "../operations/kept-messages.ts";
 import { withExpiry } from "../operations/key-timestamps.ts";
 import { joinLeaseId, withLeaseTag } from "../operations/lease-tags.ts";
 import { parsePlacePrefix, parseQueueKey, queueOfTake } from "../operations/queues/queue-keys.ts";
 import { affectsSlots, type QueueRules, queueRulesAt } from "../operations/queues/queue-rules.ts";
 import type { TimedReply } from "../operations/queues/timed-steps.ts";
 import { type AdmittedReply, admit, type StoreAdmitStep } from "../operations/rate-window.ts";
+import { keepMessages } from "./caches/keep-messages.ts";
 import { type KeyTable, nextVersion } from "./keys/key-table.ts";
 import type { KeyWrite } from "./keys/key-writes.ts";
 import {
@@ -53,6 +55,7 @@ import {
   keysToDelete,
   listKeys,
   putValue,
+  recordMessages,
 } from "./keys/keyspace.ts";
 import { mergeKeys, OrderedKeys } from "./keys/ordered-keys.ts";
 import type { EntryContext } from "./leases/lease-commands.ts";
@@ -149,8 +152,14 @@ export function applyTransaction(
     });
   commit(store, view, revision);
   dropData(store, drops.keys, revision);
+  if (view.messages !== null && !writesKeptKey(view))
+    keepMessages(store, view.messages.values(), { revision, leases });
   return reply;
 }
+
+/** A transaction that edits kept messages by hand keeps none, because a key could change twice. */
+const writesKeptKey = ({ hasEntry, writes }: TransactionView): boolean =>
+  hasEntry && writes.keys().some(isKeptKey);
 
 /**
  * Runs a transaction of "take", "get" and "delete" steps, and discards its writes. If `isUnchanged`
@@ -206,7 +215,7 @@ class TransactionView implements QueueView {
   /** The buffered writes by key. A null value means that the key is deleted. */
   readonly writes = new Map<string, StoredValue | null>();
   /** For each channel's key that `writes` deletes, the messages that the transaction had put there. */
-  messages: Map<string, JoinedMessages> | null = null;
+  messages: Map<string, PublishOperation> | null = null;
   /**
    * The writes made by "admit" steps and by increments of counters, which count toward the rate
    * limits' share of the quota.
@@ -365,12 +374,12 @@ class TransactionView implements QueueView {
     this.writes.set(key, { ...this.writes.get(key)!, lease: ttl });
   }
 
-  /** `count` is the number of messages in the value that the transaction has put into the key. */
-  delete(key: string, count = 1): void {
+  /** `step` is set if a "publish" step has put the key's value. */
+  delete(key: string, step?: PublishOperation): void {
     const message = this.level >= channelLevel && isChannelKey(key) && this.writes.get(key);
     if (message) {
       this.messages ??= new Map();
-      this.messages.set(key, { count, value: message.value });
+      this.messages.set(key, step ?? { kind: "publish", key, count: 1, value: message.value });
     }
     this.#deletedKeys?.add(key);
     this.writes.set(key, null);
@@ -462,7 +471,7 @@ function runOperation(
       return { kind: "deleted", revision };
     case "publish":
       put(operation.key, operation.value, noLease);
-      view.delete(operation.key, operation.count);
+      view.delete(operation.key, operation);
       return { kind: "deleted", revision };
     case "delete-range": {
       const keys = keysToDelete(view, operation, view.deletionBudget);
@@ -624,11 +633,8 @@ function commit(
   store.slices.add(writes.size, () => {
     const [key, write] = remaining.next().value!;
     const message = messages?.get(key);
-    if (message !== undefined) {
-      const joinedCount = message.count > 1 ? message.count : undefined;
-      putValue(store, key, message.value, { revision: writeRevision, lease: noLease, joinedCount });
-    }
-    if (write === null) deleteKey(store, key, writeRevision);
+    if (message !== undefined) recordMessages(store, message, writeRevision);
+    else if (write === null) deleteKey(store, key, writeRevision);
     else putValue(store, key, write.value, { revision: writeRevision, lease: write.lease });
   });
   for (const call of commitCalls) store.slices.add(1, call);

@@ -104,7 +104,7 @@ export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
       case "delete":
         return changeUs(operation.key);
       case "publish":
-        return 2 * prices.change;
+        return (operation.keepMs === undefined ? 2 : 3) * prices.change;
       case "get":
       case "cache-check":
         return prices.lookup;

@@ -16,7 +16,8 @@
 import { assert, must, unreachable } from "../../base/assert.ts";
 import { errorCode, errorMessage } from "../../base/error.ts";
 import type { Boat } from "../../library/boat.ts";
-import type { Message, Subscription } from "../../library/channels/subscription.ts";
+import type { Message } from "../../library/channels/message.ts";
+import type { Subscription } from "../../library/channels/subscription.ts";
 import { BoatError } from "../../library/errors.ts";
 import { callOnAbort, type Host, sleep } from "../../library/host/host.ts";
 import { Retries } from "../../library/host/retries.ts";

@@ -47,7 +47,7 @@ function stepUs(step: Operation): number {
     case "schedule":
       return prices.queueChange + valueUs(step);
     case "publish":
-      return 2 * prices.change + valueUs(step);
+      return (step.keepMs === undefined ? 2 : 3) * prices.change + valueUs(step);
     case "queue-query":
       return step.topic === "job" ? jobLookups * prices.lookup : prices.range;
     case "count":

@@ -8,16 +8,22 @@
  *
  * Messages wait here only while the client makes no other call. The window flushes them before it
  * takes one, so they keep their place in its order. A write has one signal and one
- * deadline, so messages share a write only if they have these in common.
+ * deadline, so messages share a write only if they have these in common, and also their `keepMs`.
  *
  * Below feature level 11, each message is a transaction. A client that does not know the level yet
  * asks for it before it sends a burst.
  */
 
-import { assert } from "../../base/assert.ts";
+import { assert, must } from "../../base/assert.ts";
 import { freeBytes } from "../../base/bytes.ts";
 import { addMs, type Millis } from "../../base/ids.ts";
-import { channelLevel, joiningLevel, publishStepLevel } from "../../machine/feature-level.ts";
+import type { StorePin } from "../../client/stores/known-store.ts";
+import {
+  channelLevel,
+  joiningLevel,
+  keepingLevel,
+  publishStepLevel,
+} from "../../machine/feature-level.ts";
 import {
   type Operation,
   putOperation,
@@ -28,6 +34,7 @@ import { freeValues } from "../../operations/free-values.ts";
 import { canJoin, joinLimits, joinMessages } from "../../operations/joined-messages.ts";
 import { type CallOptions, type Calls, limitsIn, type SendOptions } from "../calls.ts";
 import { replyError } from "../errors.ts";
+import { formatMessageId, type MessageId, originOf } from "./message-id.ts";
 
 /** How long a burst waits for the level. After that, its messages are sent one by one. */
 const levelWaitMs = 500;
@@ -39,16 +46,27 @@ const extensionMsMax = 10;
 const atChannelLevel: SendOptions = { levelMin: channelLevel };
 const atJoiningLevel: SendOptions = { levelMin: joiningLevel };
 
-type Result = PromiseWithResolvers<void>;
+/** Resolves to what the IDs of a write's messages have in common, or to undefined if they have none. */
+type Result = PromiseWithResolvers<Omit<MessageId, "index"> | undefined>;
+
+type NewMessage = {
+  readonly key: string;
+  readonly message: Uint8Array;
+  readonly keepMs: number | undefined;
+};
 
 /** The messages that will share a write. */
 type Write = {
   readonly key: string;
+  readonly keepMs: number | undefined;
   readonly options: CallOptions;
   readonly messages: Uint8Array[];
   /** One result for each message if `mayBeSplit` is set, and otherwise one for all. */
   readonly results: Result[];
-  /** True if the cluster was not known to have the level for joining when the write began. */
+  /**
+   * True if the cluster was not known to have the level for joining when the write began. Kept messages
+   * are never split, because they need a higher level anyway.
+   */
   readonly mayBeSplit: boolean;
   bytes: number;
   /** When the first and the last message were published. Null with the default timeout. */
@@ -77,28 +95,31 @@ export class MessageJoiner {
    * Resolves once the message has been committed. The options must have been checked. Messages can
    * share the promise, and therefore its error.
    */
-  add(key: string, message: Uint8Array, options: CallOptions): Promise<void> {
+  add(added: NewMessage, options: CallOptions): Promise<{ readonly id: string } | undefined> {
+    const { key, message, keepMs } = added;
     const { client, machine, timeout } = this.#calls;
     const now = options.timeoutMs === undefined && timeout === "default" ? null : client.now;
     const open = this.#open.get(key);
     const hasSpace =
       open !== undefined && canJoin(key, open.messages.length + 1, open.bytes + message.length);
-    const joinsOpen = hasSpace && sharesLimits(open, options, now);
+    const joinsOpen = hasSpace && open.keepMs === keepMs && sharesLimits(open, options, now);
     // A long burst need not keep each of its messages as an object until the turn ends.
     if (!hasSpace && open?.mayBeSplit === false && this.#writes.length === 1) this.#flush();
-    const write = joinsOpen ? open : this.#begin(key, limitsIn(options), now);
+    const write = joinsOpen ? open : this.#begin(added, limitsIn(options), now);
     const { messages, results } = write;
     if (write.mayBeSplit || results.length === 0) results.push(Promise.withResolvers());
-    messages.push(message);
+    const index = messages.push(message) - 1;
     write.bytes += message.length;
     write.lastAt = now;
-    return machine.wait(results.at(-1)!.promise);
+    const result = machine.wait(results.at(-1)!.promise);
+    return keepMs === undefined ? (result as Promise<undefined>) : withId(result, index);
   }
 
-  #begin(key: string, options: CallOptions, now: Millis | null): Write {
-    const mayBeSplit = this.#calls.client.level < joiningLevel;
+  #begin({ key, keepMs }: NewMessage, options: CallOptions, now: Millis | null): Write {
+    const mayBeSplit = keepMs === undefined && this.#calls.client.level < joiningLevel;
     const write: Write = {
       key,
+      keepMs,
       options,
       messages: [],
       results: [],
@@ -177,30 +198,40 @@ export class MessageJoiner {
         const steps = hasPublishStep
           ? group.map(toPublication)
           : group.flatMap((one) => stepsOf(one.key, one.messages[0]!));
-        this.#send(
-          asTransaction(steps),
-          write,
-          group.flatMap((one) => one.results),
-        );
+        this.#send(asTransaction(steps), group);
       } else if (write.mayBeSplit && isLevelLow)
         for (const [at, message] of messages.entries())
-          this.#send(asTransaction(stepsOf(key, message)), write, [results[at]!]);
-      else this.#send(toPublication(write), write, results);
+          this.#send(asTransaction(stepsOf(key, message)), [{ ...write, results: [results[at]!] }]);
+      else this.#send(toPublication(write), group);
     }
   };
 
-  #send(operation: Operation, { options, lastAt }: Write, results: readonly Result[]): void {
-    const how = operation.kind === "txn" ? atChannelLevel : atJoiningLevel;
+  #send(operation: Operation, writes: readonly Write[]): void {
+    const { options, lastAt } = writes.at(-1)!;
+    const pin: StorePin = {};
+    const plain = operation.kind === "txn" ? atChannelLevel : atJoiningLevel;
+    const keepsAny = writes.some(({ keepMs }) => keepMs !== undefined);
+    const how = keepsAny ? { levelMin: keepingLevel, pin } : plain;
     const fail = (error: unknown): void => {
-      for (const { reject } of results) reject(error);
+      for (const { results } of writes) for (const { reject } of results) reject(error);
     };
     this.#calls.sendHeld(operation, { options, how, since: lastAt }).then(({ reply }) => {
       if (reply.kind !== "transacted") return fail(replyError(reply, operation));
       freeValues(operation);
-      for (const { resolve } of results) resolve();
+      const { revision } = reply;
+      for (const { key, keepMs, results } of writes) {
+        const shared = keepMs === undefined ? undefined : { revision, origin: originOf(pin, key) };
+        for (const { resolve } of results) resolve(shared);
+      }
     }, fail);
   }
 }
+
+const withId = (result: Result["promise"], index: number): Promise<{ readonly id: string }> =>
+  result.then((shared) => {
+    const { revision, origin } = must(shared, "a kept write has IDs");
+    return { id: formatMessageId({ revision, index, origin }) };
+  });
 
 /** Returns true if a call that was made at `now` may share the signal and deadline of a write. */
 const sharesLimits = (write: Write, options: CallOptions, now: Millis | null): boolean =>
@@ -211,13 +242,14 @@ const sharesLimits = (write: Write, options: CallOptions, now: Millis | null): b
 /**
  * Groups consecutive writes within the limits of a joined write. A group becomes a transaction, which
  * can hold only one write for each channel. Without the "publish" step, that write must have only one
- * message.
+ * message, and no `keepMs`.
  */
 function groupWrites(
   writes: readonly Write[],
   { hasPublishStep }: { readonly hasPublishStep: boolean },
 ): Write[][] {
-  const canBeStep = ({ messages }: Write): boolean => hasPublishStep || messages.length === 1;
+  const canBeStep = ({ messages, keepMs }: Write): boolean =>
+    hasPublishStep || (messages.length === 1 && keepMs === undefined);
   const groups: Write[][] = [];
   const keys = new Set<string>();
   let total = { messages: 0, bytes: 0 };
@@ -246,11 +278,14 @@ function groupWrites(
   return groups;
 }
 
-function toPublication({ key, messages }: Write): TxnOperation {
+function toPublication({ key, messages, keepMs }: Write): TxnOperation {
   const joined = joinMessages(messages);
   // A lone message is the write's value, and several have been copied into it.
   if (messages.length > 1) messages.forEach(freeBytes);
-  return { kind: "publish", key, ...joined };
+  // The write stays in memory until it is answered.
+  messages.length = 0;
+  const publication = { kind: "publish", key, ...joined } as const;
+  return keepMs === undefined ? publication : { ...publication, keepMs };
 }
 
 const stepsOf = (key: string, message: Uint8Array): TxnOperation[] => [

@@ -17,6 +17,7 @@ import { unreachable } from "../../base/assert.ts";
 import { type Compare, type LeaseId, noLease, type Operation } from "../../operations/command.ts";
 import type { Denial } from "../../operations/denial.ts";
 import { keysDenial } from "../../operations/denial.ts";
+import { keptPrefixOf } from "../../operations/kept-messages.ts";
 import { keysOfTimedStep } from "../../operations/queues/timed-steps.ts";
 import type { KeyInterval } from "../../operations/rights.ts";
 import {
@@ -64,8 +65,14 @@ export function authorize(check: Check, operation: Operation): Denial | null {
     case "sizes":
       return checkKeys(actor, "read", rangeInterval(operation));
     case "delete":
-    case "publish":
       return checkKeys(actor, "write", keyInterval(operation.key));
+    case "publish": {
+      const { key, keepMs } = operation;
+      return (
+        checkKeys(actor, "write", keyInterval(key)) ??
+        (keepMs === undefined ? null : checkKeys(actor, "write", prefixInterval(keptPrefixOf(key))))
+      );
+    }
     case "delete-range":
       return checkKeys(actor, "write", rangeInterval(operation));
     case "put":

@@ -14,10 +14,12 @@ import {
   type KeyVersion,
   type ListOperation,
   noLease,
+  type PublishOperation,
   type Reply,
   type StoredValue,
   type StoreLimits,
 } from "../../operations/command.ts";
+import { keptMark } from "../../operations/kept-messages.ts";
 import { withExpiry } from "../../operations/key-timestamps.ts";
 import { withLeaseTag } from "../../operations/lease-tags.ts";
 import { attachedKeyBytes } from "../../operations/sizes/size-rules.ts";
@@ -56,7 +58,7 @@ export function putValue(
   store: Keyspace,
   key: string,
   value: Uint8Array,
-  { revision, lease, joinedCount }: Pick<WriteOptions, "revision" | "lease" | "joinedCount">,
+  { revision, lease }: Pick<WriteOptions, "revision" | "lease">,
 ): void {
   const { keys, leases } = store;
   const { size } = keys;
@@ -64,13 +66,7 @@ export function putValue(
   const hasTtl = lease !== noLease && owner === undefined;
   const expiresAt = hasTtl ? keys.expiryOf(lease) : undefined;
   store.queues.beforeWrite(key, value);
-  const previous = keys.put(key, value, {
-    revision,
-    lease,
-    leaseTag: owner?.tag,
-    expiresAt,
-    joinedCount,
-  });
+  const previous = keys.put(key, value, { revision, lease, leaseTag: owner?.tag, expiresAt });
   if (keys.size > size) store.keyLengths += key.length;
   if (owner !== undefined) attachKey(leases, owner, key);
   if (hasTtl) leases.ttls.attach(lease, key);
@@ -85,6 +81,27 @@ export function deleteKey(store: Keyspace, key: string, revision: Revision): boo
   if (lease !== null) store.keyLengths -= key.length;
   if (lease !== null && lease !== noLease) detachKey(leases, lease, key);
   return lease !== null;
+}
+
+/**
+ * Records messages as a put and a delete of their channel's key (operations/channel-keys.ts). If the
+ * key had an ordinary value, that value is gone afterward.
+ */
+export function recordMessages(
+  store: Keyspace,
+  { key, value, count, keepMs }: PublishOperation,
+  revision: Revision,
+): void {
+  const { keys, leases } = store;
+  const { size } = keys;
+  const previous = keys.put(key, value, {
+    revision,
+    lease: keepMs === undefined ? noLease : keptMark,
+    joinedCount: count > 1 ? count : undefined,
+  });
+  keys.delete(key, revision);
+  if (keys.size < size) store.keyLengths -= key.length;
+  if (previous !== noLease) detachKey(leases, previous, key);
 }
 
 /** Deletes the keys in the given order. All of them must exist. */

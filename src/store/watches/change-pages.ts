@@ -8,6 +8,7 @@ import { emptyBytes } from "../../base/bytes.ts";
 import { minRevision, noRevision, previousRevision } from "../../base/ids.ts";
 import { type KeyVersion, noLease, storeLimits } from "../../operations/command.ts";
 import { isJoined } from "../../operations/joined-messages.ts";
+import { hasKeptMark } from "../../operations/kept-messages.ts";
 import { changePageSchema } from "../../operations/watch-messages.ts";
 import type { BackupAnswer, ChangesQuery } from "../../protocol/backup-messages.ts";
 import type { Keyspace } from "../keys/keyspace.ts";
@@ -59,11 +60,18 @@ export function readChangePage({ keys, leases }: Keyspace, query: ChangesQuery):
 function changeForBackup(keys: Keyspace["keys"], position: number): KeyVersion {
   const change = keys.changeAt(position);
   if (keys.isStubAt(position)) return asDeletion(change);
-  if (!isJoined(change)) return change;
+  const isKept = hasKeptMark(change) && isFollowedByItsDelete(keys, position);
+  if (!isKept && !isJoined(change)) return change;
   // A backup of any release drops a message, and learns from its version whether the key existed
-  // before (backup/messages.ts). Joined messages therefore pass as a single, empty one.
-  return { ...change, value: emptyBytes, version: keys.growthAt(position) === 1 ? 1 : 2 };
+  // before (backup/messages.ts). Joined or kept messages therefore pass as a single, empty one.
+  const version = keys.growthAt(position) === 1 ? 1 : 2;
+  return { ...change, value: emptyBytes, version, lease: noLease };
 }
+
+const isFollowedByItsDelete = (keys: Keyspace["keys"], position: number): boolean =>
+  position + 1 < keys.changesEnd &&
+  keys.revisionAt(position + 1) === keys.revisionAt(position) &&
+  keys.keyAt(position + 1) === keys.keyAt(position);
 
 /**
  * Stands in for a put whose value has left the history. The put cannot be omitted, because a backup

@@ -136,8 +136,9 @@ function commandParameters(command: StoreCommand | null): object {
   if (!("operation" in fields)) return { op, ...fields };
   const { operation, ...request } = fields;
   if (operation.kind === "publish") {
-    const { key } = operation;
-    return { op, key, messages: splitMessages(key, operation), ...request };
+    const { key, keepMs } = operation;
+    const keep = keepMs === undefined ? {} : { keepMs };
+    return { op, key, messages: splitMessages(key, operation), ...keep, ...request };
   }
   const { kind: __, ...parameters } = operation;
   return { op, ...parameters, ...request };
