@@ -129,7 +129,10 @@ const permitted = {
     return { topic, prefix: "queue/a/q/:", group: "", after: "", limit: 10, ...id };
   }),
   "cache-check": [{ key: "a/1", known: 0 }],
-  publish: [{ key: "~boat-channel/a/news/", count: 2, value: Uint8Array.of(1, 0, 0, 0, 7, 8) }],
+  publish: [
+    { key: "~boat-channel/a/news/", count: 2, value: Uint8Array.of(1, 0, 0, 0, 7, 8) },
+    { key: "~boat-channel/a/news/", count: 1, value: Uint8Array.of(7), keepMs: 60_000 },
+  ],
   "lease-grant": [{ ttlMs: 3_600_000, lease: 0 }],
   "lease-keep-alive": [{ lease }],
   "leases-keep-alive": [{ leases: [lease] }],

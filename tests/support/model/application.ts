@@ -12,6 +12,7 @@ import { type JobData, jobLimit } from "./jobs-model.ts";
 import { Messages } from "./messages.ts";
 import { check, rate } from "./model.ts";
 import { Process } from "./process.ts";
+import { ResumingReader } from "./resuming-reader.ts";
 import type { Run } from "./run.ts";
 
 /**
@@ -43,6 +44,7 @@ export class Application {
   pending = 0;
   mirror: Mirror | null = null;
   messages: Messages | null = null;
+  reader: ResumingReader | null = null;
   readonly #run: Run;
   readonly #claims: Claims;
   /** The abort signals of the jobs whose handler has already run at least once. */
@@ -114,8 +116,19 @@ export class Application {
     this.messages = messages;
     process.guard(this.#startPatiently(() => messages.subscribe()));
     process.guard(this.#repeat(() => messages.publish(), 4 * plan.thinkTimeMsMean + 200));
+    const reader = new ResumingReader(this.#run, this.#boat);
+    this.reader = reader;
+    process.guard(this.#keepReading(reader));
     for (let caller = 0; caller < Math.min(3, plan.requestsInFlight); caller++)
       process.guard(this.#repeat(() => this.#callAtRandom(), 2 * plan.thinkTimeMsMean));
+  }
+
+  /** A read lasts until messages arrive, so it does not count as a pending call. */
+  async #keepReading(reader: ResumingReader): Promise<void> {
+    for (let round = 0; !this.process.isDead; round++) {
+      await reader.read().catch((error) => error instanceof BoatError || Promise.reject(error));
+      await this.process.sleep(round % 4 === 3 && !this.#run.isFinishing ? 1000 : 20);
+    }
   }
 
   async #startPatiently(start: () => Promise<unknown>): Promise<void> {

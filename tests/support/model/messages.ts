@@ -2,16 +2,17 @@
  * Publishes and subscribes in a concurrent run (world.ts), and checks the contract of `subscribe`
  * against the committed logs. Between two calls of `onMissed`, a subscriber must get consecutive
  * messages of one store. Those begin no later than the first message that was committed after
- * `subscribe` resolved or `onMissed` was called.
+ * `subscribe` resolved or `onMissed` was called. Of the earlier ones, it gets only kept messages.
  */
 import type { Random } from "../../../src/base/random.ts";
 import { type Boat, BoatError } from "../../../src/index.ts";
 import { pick } from "../../../src/simulator/distributions.ts";
 import { check, type LoggedMessage } from "./model.ts";
 import type { Process } from "./process.ts";
+import { keptChannel } from "./resuming-reader.ts";
 import type { Run } from "./run.ts";
 
-const channels = ["rooms/a", "rooms/a", "rooms/b", "rooms"];
+const channels = ["rooms/a", "rooms/a", "rooms/b", "rooms", keptChannel, keptChannel];
 
 /** The messages that a subscriber has received since it subscribed, or since the last `onMissed`. */
 type Stretch = {
@@ -42,7 +43,8 @@ export class Messages {
     this.#random = run.site.world.randomStream(`messages ${this.#name}`);
     const isPrefix = this.#random.below(2) === 0;
     this.#selection = isPrefix ? { prefix: "rooms/" } : "rooms/a";
-    this.#isWanted = ({ channel }) => (isPrefix ? channel !== "rooms" : channel === "rooms/a");
+    this.#isWanted = ({ channel }) =>
+      isPrefix ? channel.startsWith("rooms/") : channel === "rooms/a";
   }
 
   get #logs(): readonly (readonly LoggedMessage[])[] {
@@ -55,7 +57,9 @@ export class Messages {
     const send = async (): Promise<void> => {
       const [channel, id] = [pick(random, channels), `${this.#name} ${++this.#published}`];
       const padding = " ".repeat(pick(random, [0, 0, 600]));
-      const applied = await this.#boat.publish(channel, id + padding).then(
+      const isKept = channel === keptChannel || random.below(3) === 0;
+      const keepMs = isKept ? pick(random, [100, 500, 500, 20_000]) : undefined;
+      const applied = await this.#boat.publish(channel, id + padding, { keepMs }).then(
         () => "yes",
         (error) => (error instanceof BoatError ? error.applied : Promise.reject(error)),
       );
@@ -109,7 +113,12 @@ export class Messages {
     const isNext =
       last === null
         ? installation < committed.length && at <= committed[installation]!
-        : installation === last.installation && at === last.at + 1;
+        : installation === last.installation &&
+          at > last.at &&
+          logs[installation]!.slice(last.at + 1, at).every(
+            ({ hasKeepMs }, offset) =>
+              !hasKeepMs && last.at + 1 + offset < committed[installation]!,
+          );
     check(isNext, `${name} after a gap or twice, without a call of \`onMissed\``);
     const isNewer = (installation - this.#newest.installation || at - this.#newest.at) > 0;
     check(isNewer, `${name} again after a call of \`onMissed\``);

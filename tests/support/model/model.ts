@@ -27,7 +27,12 @@ type Version = {
 };
 
 /** A published message. Its ID is the publisher's name and a number that grows with each message. */
-export type LoggedMessage = { readonly channel: string; readonly id: string };
+export type LoggedMessage = {
+  readonly channel: string;
+  readonly id: string;
+  readonly revision: number;
+  readonly hasKeepMs: boolean;
+};
 
 export const lockPattern = /^(lock|elect|semaphore)\//;
 
@@ -113,18 +118,31 @@ export class RecipesModel implements MachineModel {
       check(!keys.has(key), `a message has left the key ${key} behind`);
       const put = keys.changeAt(at);
       for (const { value } of splitJoined(put, put.version))
-        if (value !== null) this.#addMessage(channel, new TextDecoder().decode(value).trim());
+        if (value !== null)
+          this.#addMessage({
+            channel,
+            id: new TextDecoder().decode(value).trim(),
+            revision: put.revision,
+            hasKeepMs: put.lease !== 0,
+          });
     }
   }
 
-  #addMessage(channel: string, id: string): void {
+  /** Returns true if the store has the entry that keeps a message. */
+  keeps({ channel, revision }: LoggedMessage): boolean {
+    const prefix = `~boat-cache/app/${channel}/\xff${revision.toString(16).padStart(12, "0")}`;
+    return this.#machine.store.keys.countBetween(prefix, `${prefix}g`) > 0;
+  }
+
+  #addMessage(message: LoggedMessage): void {
+    const { channel, id } = message;
     const [publisher, number] = id.split(" ");
     const isSame = (one: LoggedMessage) =>
       one.channel === channel && one.id.startsWith(`${publisher} `);
     const before = this.messages.findLast(isSame)?.id.split(" ")[1] ?? 0;
     check(Number(number) > Number(before), `message ${id} is committed after message ${before}`);
     check(this.#saved?.messages.some((one) => one.id === id) !== true, `message ${id} is restored`);
-    this.messages.push({ channel, id });
+    this.messages.push(message);
   }
 
   get identity() {

@@ -21,7 +21,7 @@ export const countNames = [
   ...["holds", "leases", "locksTakenOver", "toldAfterPause", "displaced"],
   ...["backupsRead", "importsBesideLiveKeys", "prefixesRestored"],
   ...["installations", "refusedBackups", "interruptedRestores", "restores"],
-  ...["messagesReceived", "messagesMissed"],
+  ...["messagesReceived", "messagesMissed", "resumes", "resumesAfterGap"],
   ...["pauses", "delays", "parts", "lostParts"],
 ] as const;
 

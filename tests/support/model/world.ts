@@ -53,6 +53,7 @@ function recipeClients(run: Run, claims: Claims, operator: Operator): SimulatedC
     const left = prefixes.flatMap((prefix) => model.keys(prefix)).find((key) => key !== wakeKey);
     if (left !== undefined) return `the key ${left} is left`;
     if (applications.some(({ messages }) => !messages?.isCurrent)) return "a subscriber is behind";
+    if (applications.some(({ reader }) => !reader?.isCurrent)) return "a reader is behind";
     const isBehind = ({ mirror }: Application) =>
       !mirror?.isCurrent || textOf(mirror.list()) !== model.bankAt(Number.POSITIVE_INFINITY);
     return applications.some(isBehind) ? "a mirror is out of date" : null;

@@ -230,7 +230,7 @@ test("invalid arguments are rejected, and the longest name works", async () => {
     ]),
     [() => boat.subscribe({ prefix: undefined }, handler), "`channel.prefix` is undefined"],
     [() => boat.subscribe({ prefix: "", key: "a" }, handler), "key"],
-    [() => boat.subscribe("a"), "`handler` must be a function"],
+    [() => boat.subscribe("a", undefined, {}), "`handler` must be a function"],
     [() => boat.subscribe("a", handler, { onMissed: 1 }), "`onMissed` must be a function"],
     [() => boat.subscribe("a", handler, { onError: 1 }), "`onError` must be a function"],
     [() => boat.subscribe("a", handler, { onMessage: handler }), "onMessage"],

@@ -1097,7 +1097,7 @@ export class StoreModel {
     if (operation.kind === "access") return this.#changeAccess(operation.change);
     assert(!isTimedStep(operation), "timed steps have a simulation of their own");
     assert(operation.kind !== "sweep", "queues have a simulation of their own");
-    if (operation.kind === "publish") return this.#publish(index, operation);
+    if (operation.kind === "publish") return this.#publish(at, operation);
     const { key } = operation;
     const held = this.#valueAt(key, index);
     const revision = held?.revision ?? noRevision;
@@ -1181,13 +1181,58 @@ export class StoreModel {
     return { kind: "written", revision: next, lease };
   }
 
-  #publish(index: LogIndex, { key, count, value }: Extract<Operation, { kind: "publish" }>): Reply {
+  #publish(at: CommitPoint, publication: Publication): Reply {
     assert(this.level >= 11, "messages are joined only at level 11");
-    this.#change(index, key, { value, lease: 0 });
-    if (count > 1) this.#joinedCounts.set(this.#changes.at(-1)!, count);
-    this.#change(index, key, null);
-    this.#coverage.add(count > 1 ? "joined-writes" : "messages");
+    this.#recordMessages(at.index, publication);
+    this.#coverage.add(publication.count > 1 ? "joined-writes" : "messages");
+    this.#keep(at, [publication], this.#beginTransaction(at));
     return { kind: "transacted", revision: this.revision, branch: "then", replies: [] };
+  }
+
+  #recordMessages(index: LogIndex, { key, count, value, keepMs }: Publication): void {
+    this.#change(index, key, { value, lease: 0 });
+    const put = this.#changes.at(-1)!;
+    if (count > 1) this.#joinedCounts.set(put, count);
+    this.#change(index, key, null);
+    // The put of kept messages is marked with a lease ID, which refers to no lease.
+    if (keepMs !== undefined) Object.assign(put, { lease: 1 });
+  }
+
+  /** Stores the entries for kept messages, and the empty ones for plain messages that follow them. */
+  #keep(at: CommitPoint, publications: readonly Publication[], leases: TransactionModel): void {
+    const hex = (number: number, digits: number) => number.toString(16).padStart(digits, "0");
+    const writes = new Map<string, ModelWrite & { older: readonly string[]; keepMs: number }>();
+    for (const { key, count, value, keepMs } of publications) {
+      assert(keepMs === undefined || this.level >= 12, "messages are kept only at level 12");
+      const prefix = `${key.replace("~boat-channel/", cachesPrefix)}\xff`;
+      const older = this.#entries.map((one) => one.key).filter((one) => one.startsWith(prefix));
+      const start = prefix + hex(this.revision, 12);
+      if (keepMs !== undefined)
+        writes.set(start + hex(count, 3), { value, lease: unopenedLease, older, keepMs });
+      else if (older.at(-1)?.endsWith("000") === false)
+        writes.set(`${start}000`, { value: emptyBytes, lease: unopenedLease, older, keepMs: 100 });
+    }
+    const unfit = this.#unfitEntries(writes);
+    for (const [key, { value, older, keepMs }] of writes) {
+      if (unfit.has(key)) {
+        for (const one of older) this.#change(at.index, one, null);
+        if (older.length > 0) this.#coverage.add("messages-unfit");
+        continue;
+      }
+      const now = realTime(this.leases.clockAt(at.index), at.time);
+      const leftMs = older.map((one) => {
+        const { deadlines } = this.leases.findOpen(this.#valueAt(one, at.index)!.lease)!;
+        return deadlines.at(-1)!.deadline - now;
+      });
+      const expiry = { kind: "ttl", ttlMs: Math.max(keepMs, leftMs.at(-1) ?? 0) } as const;
+      const lease = leases.leaseFor(key, expiry);
+      const { created } = leases.newLeases.find(({ id }) => id === lease)!;
+      if (this.leases.findOpen(lease) === null)
+        this.leases.grant({ id: lease, origin: "put", ...created }, at);
+      this.#change(at.index, key, { value, lease });
+      this.#coverage.add(key.endsWith("000") ? "message-holes" : "messages-kept");
+      if (expiry.ttlMs > keepMs) this.#coverage.add("messages-kept-longer");
+    }
   }
 
   #writeLease(
@@ -1273,13 +1318,15 @@ export class StoreModel {
     if (before !== null) this.#leftLeases.add(before.lease);
   }
 
-  /** Runs a transaction and applies its writes. A rejected transaction changes nothing. */
-  #transact(at: CommitPoint, operation: Transaction): Reply {
-    const { index } = at;
+  #timeOfTransaction({ index, time }: CommitPoint): number {
     const clock = this.leases.clockAt(index);
-    const now = clock.isSet ? realTime(clock, at.time) : at.time;
-    this.lastTransactionTime = now;
-    const transaction = new TransactionModel({
+    return clock.isSet ? realTime(clock, time) : time;
+  }
+
+  #beginTransaction(at: CommitPoint): TransactionModel {
+    const { index } = at;
+    const now = this.#timeOfTransaction(at);
+    return new TransactionModel({
       level: this.level,
       msUntil: (due) => due - (due >= realTimeMin ? now : at.time),
       firstLeaseId: index + this.leases.idOffset,
@@ -1293,6 +1340,13 @@ export class StoreModel {
         this.leases.describeNew(key, expiry, { ...at, level: this.level }),
       expiryOfNew: (created) => this.leases.expiryOfNew(created, index),
     });
+  }
+
+  /** Runs a transaction and applies its writes. A rejected transaction changes nothing. */
+  #transact(at: CommitPoint, operation: Transaction): Reply {
+    const { index } = at;
+    this.lastTransactionTime = this.#timeOfTransaction(at);
+    const transaction = this.#beginTransaction(at);
     const reply = transaction.execute(operation);
     if (reply.kind === "txn-refused") return reply;
     const { writes } = transaction;
@@ -1308,16 +1362,17 @@ export class StoreModel {
       const isUsed = [...writes.values()].some((write) => write?.lease === id);
       if (isUsed) this.leases.grant({ id, origin: "put", ...created }, at);
     }
+    const publications: Publication[] = [];
     for (const [key, write] of writes) {
-      const value = transaction.lastPuts.get(key);
-      if (write === null && value !== undefined && this.level >= 9 && isChannelKey(key)) {
-        this.#change(index, key, { value, lease: 0 });
-        const count = transaction.joinedCounts.get(key);
-        if (count !== undefined) this.#joinedCounts.set(this.#changes.at(-1)!, count);
-        this.#coverage.add(count === undefined ? "messages" : "joined-steps");
+      const put = transaction.lastPuts.get(key);
+      if (write === null && put !== undefined && this.level >= 9 && isChannelKey(key)) {
+        this.#recordMessages(index, put);
+        publications.push(put);
+        this.#coverage.add(put.count === 1 ? "messages" : "joined-steps");
       }
       if (write !== null || this.#valueAt(key, index) !== null) this.#change(index, key, write);
     }
+    if (publications.length > 0) this.#keep(at, publications, transaction);
     return reply;
   }
 }
@@ -1354,7 +1409,7 @@ const withoutIndex = ({ index: _, ...version }: Version): KeyVersion => version;
 export function splitJoined(change: KeyVersion, count: number): readonly KeyVersion[] {
   if (count === 1) return [change];
   const bytes = Buffer.from(change.value!);
-  const deletion = { ...change, value: null, created: noRevision, version: 0 };
+  const deletion = { ...change, value: null, created: noRevision, version: 0, lease: 0 };
   let end = 4 * (count - 1);
   return Array.from({ length: count }, (_, at) => {
     const begin = end;
@@ -1460,6 +1515,7 @@ export function valuesEqual(a: unknown, b: unknown): boolean {
 }
 
 type Transaction = Extract<Operation, { kind: "txn" }>;
+type Publication = Extract<Operation, { kind: "publish" }>;
 type Transacted = Extract<Reply, { kind: "transacted" }>;
 type Refused = Extract<Reply, { kind: "txn-refused" }>;
 type Expiry = { readonly expiresAt?: number | undefined };
@@ -1521,10 +1577,8 @@ type TransactionStart = View & {
 class TransactionModel {
   /** The transaction's writes so far, by key. A null value means that the key is deleted. */
   readonly writes = new Map<string, ModelWrite | null>();
-  /** The last value that the transaction has put into each key. */
-  readonly lastPuts = new Map<string, Uint8Array>();
-  /** The number of messages in that value, if it has several. */
-  readonly joinedCounts = new Map<string, number>();
+  /** The last value that the transaction has put into each key, as the message that it can become. */
+  readonly lastPuts = new Map<string, Publication>();
   readonly sums = new Map<string, ModelWrite>();
   /** The leases that the transaction creates. Writes with the same TTL share one lease. */
   readonly newLeases: { id: LeaseId; created: NewLease; isShared: boolean }[] = [];
@@ -1581,7 +1635,7 @@ class TransactionModel {
     };
   }
 
-  #leaseFor(key: string, expiry: OwnExpiry): LeaseId {
+  leaseFor(key: string, expiry: OwnExpiry): LeaseId {
     const [created, isShared] = [this.#store.describeNew(key, expiry)!, expiry.kind === "ttl"];
     const same = this.newLeases.find(
       (one) => isShared && one.isShared && valuesEqual(one.created, created),
@@ -1599,8 +1653,7 @@ class TransactionModel {
     const expiry =
       created === undefined ? this.#store.expiryOf(lease) : this.#store.expiryOfNew(created);
     this.writes.set(key, { value, lease, ...expiry });
-    this.lastPuts.set(key, value);
-    this.joinedCounts.delete(key);
+    this.lastPuts.set(key, { kind: "publish", key, count: 1, value });
   }
 
   #apply(operation: Exclude<TxnOperation, Transaction>): TxnOperationReply | Refused["reason"] {
@@ -1625,7 +1678,7 @@ class TransactionModel {
         const named = expiry?.kind === "lease" ? expiry.lease : 0;
         if (named !== 0 && !this.#store.hasLease(named)) return "no-such-lease";
         const lease =
-          expiry?.kind === "ttl" || expiry?.kind === "at" ? this.#leaseFor(key, expiry) : named;
+          expiry?.kind === "ttl" || expiry?.kind === "at" ? this.leaseFor(key, expiry) : named;
         this.#put(key, operation.value, lease);
         return { kind: "written", revision, lease };
       }
@@ -1637,7 +1690,7 @@ class TransactionModel {
         if (held === null) return "no-such-key";
         const named = expiry === null ? 0 : expiry.kind === "lease" ? expiry.lease : held.lease;
         const lease =
-          expiry?.kind === "ttl" || expiry?.kind === "at" ? this.#leaseFor(key, expiry) : named;
+          expiry?.kind === "ttl" || expiry?.kind === "at" ? this.leaseFor(key, expiry) : named;
         this.#put(key, value ?? held.value, lease);
         return { kind: "written", revision, lease };
       }
@@ -1647,7 +1700,7 @@ class TransactionModel {
         const expiry = expiryOfIncrement(operation);
         const lease =
           expiry !== null && takesExpiry(held, key, this.#store.level)
-            ? this.#leaseFor(key, expiry)
+            ? this.leaseFor(key, expiry)
             : (held?.lease ?? 0);
         const value = encodeUtf8(`${result}`);
         this.sums.set(key, { value, lease });
@@ -1657,7 +1710,7 @@ class TransactionModel {
       case "publish":
         assert(this.#store.level >= 12, "a transaction has such steps only at level 12");
         this.#put(key, operation.value, 0);
-        if (operation.count > 1) this.joinedCounts.set(key, operation.count);
+        this.lastPuts.set(key, operation);
         this.writes.set(key, null);
         return { kind: "deleted", revision };
       case "delete":

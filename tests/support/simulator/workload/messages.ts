@@ -1,4 +1,4 @@
-/** Generates "publish" operations, most of which join several messages. */
+/** Generates "publish" operations, most of which join several messages, and some keep them. */
 import { encodeUtf8 } from "../../../../src/base/bytes.ts";
 import type { Random } from "../../../../src/base/random.ts";
 import { channelKeyOf } from "../../../../src/operations/channel-keys.ts";
@@ -10,15 +10,18 @@ import { pick } from "../../../../src/simulator/distributions.ts";
 const channels = ["news", "news", "rooms"];
 
 export function drawPublication(random: Random, level: number): Operation {
-  const first = drawStep(random);
+  const first = drawStep(random, level);
   if (level < 12 || random.below(2) === 0) return first;
-  const success = [first, drawStep(random), drawStep(random)];
+  const success = [first, drawStep(random, level), drawStep(random, level)];
   return { kind: "txn", compare: { kind: "and", operands: [] }, success, failure: [] };
 }
 
-function drawStep(random: Random): TxnOperation {
+function drawStep(random: Random, level: number): TxnOperation {
   const messages = Array.from({ length: pick(random, [1, 2, 3, 7]) }, () =>
     encodeUtf8(`${random.below(1e6)}`.repeat(pick(random, [0, 1, 1, 30]))),
   );
-  return { kind: "publish", key: channelKeyOf(pick(random, channels)), ...joinMessages(messages) };
+  const key = channelKeyOf(pick(random, channels));
+  const step = { kind: "publish", key, ...joinMessages(messages) } as const;
+  if (level < 12 || random.below(3) === 0) return step;
+  return { ...step, keepMs: pick(random, [100, 400, 3000]) };
 }
