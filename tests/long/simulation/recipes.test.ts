@@ -64,6 +64,7 @@ const floors = [
   ...["commits", "audits", "jobs", "admissions", "mirrorUpdates", "pauses", "delays", "lostParts"],
   ...["leases", "locksTakenOver", "backupsRead", "importsBesideLiveKeys", "prefixesRestored"],
   ...["refusedBackups", "interruptedRestores", "restores", "messagesReceived", "messagesMissed"],
+  ...["resumes", "resumesAfterGap"],
 ];
 
 test(`the recipes keep their guarantees for seeds ${seeds.join(", ")}`, () => {

@@ -162,3 +162,76 @@ test.simulated("a replaced store counts as missed messages", async (t) => {
   await (await t.connect()).publish("news", "new");
   await t.within(100, () => expect(seen).toEqual(["news old", "missed", "news new"]));
 });
+
+const keepMs = 60_000;
+
+/** Reads `count` messages with `for await`. */
+async function take(subscription, count: number) {
+  const messages = [];
+  for await (const message of subscription) if (messages.push(message) === count) break;
+  return messages;
+}
+
+test("a subscriber resumes after any kept message, and then gets the new ones", async (t) => {
+  t.newFeature("kept messages");
+  const live = await t.other.subscribe("news", { after: null });
+  const publish = (text: string) => t.boat.publish("news", text, { keepMs });
+  const results = [await publish("0"), ...(await Promise.all(["1", "2", "3"].map(publish)))];
+  await Promise.all(["new", "news/a"].map((name) => t.boat.publish(name, "other", { keepMs })));
+  const resumed = [];
+  for (const { id } of results) resumed.push(await t.other.subscribe("news", { after: id }));
+  const oldest = await t.other.subscribe("news", { after: undefined, fromOldest: true });
+  await t.boat.publish("news", "4");
+  const ids = [...results.map(({ id }) => id), undefined];
+  const expected = ids.map((id, at) => [`${at}`, id]);
+  const read = async (subscription, count: number) =>
+    (await take(subscription, count)).map((message) => [message.text(), message.id]);
+  for (const one of [live, oldest]) expect(await read(one, 5)).toEqual(expected);
+  for (const [at, one] of resumed.entries())
+    expect(await read(one, 4 - at)).toEqual(expected.slice(at + 1));
+  for (const { id } of results) expect(id).toMatch(/^[\w-]{1,21}$/);
+});
+
+test("a subscriber is told if its last message has expired", async (t) => {
+  t.newFeature("kept messages");
+  const { id } = await t.boat.publish("news", "old", { keepMs: 100 });
+  await t.boat.publish("news", "kept", { keepMs });
+  await t.sleep(250);
+  const seen = await listen(t.other, "news", { after: id });
+  await t.within(100, () => expect(seen).toEqual(["missed", "news kept"]));
+  const subscription = await t.other.subscribe("news", { after: id });
+  expect((await errorOf(take(subscription, 1))).code).toBe("messages-missed");
+});
+
+test.withKeys("a named key keeps messages in its quota, and a reader resumes", async (t) => {
+  t.newFeature("kept messages");
+  const writer = await t.connect({
+    secret: await t.boat.createKey(t.unique("writer"), { write: "app/", quotaBytes: 100_000 }),
+  });
+  const secret = await t.boat.createKey(t.unique("reader"), { read: "app/" });
+  const reader = (await t.connect({ secret })).namespace("app/");
+  const publish = (text: string) => writer.publish("app/news", text, { keepMs });
+  const { id } = await publish("a");
+  await publish("b");
+  const subscription = await reader.subscribe("news", { after: id });
+  const unfit = await publish("x".repeat(150_000));
+  expect((await take(subscription, 2))[1].id).toBe(unfit.id);
+  const seen = await listen(reader, "news", { after: id });
+  await t.within(100, () => expect(seen).toEqual(["missed"]));
+
+  const loop = await reader.subscribe("news");
+  await t.boat.revokeKey(t.unique("reader"));
+  await publish("secret");
+  expect((await errorOf(take(loop, 1))).code).toBe("not-permitted");
+});
+
+test.simulated("kept messages survive a failover, and leave no key once expired", async (t) => {
+  t.newFeature("kept messages");
+  const { id } = await t.boat.publish("news", "1", { keepMs });
+  await Promise.all([t.other.publish("news", "2", { keepMs }), t.cluster.killLeader()]);
+  const seen = await listen(await t.connect(), "news", { after: id });
+  await t.boat.publish("news", "3", { keepMs });
+  await t.sleep(2 * keepMs);
+  expect(seen).toEqual(["news 2", "news 3"]);
+  expect(await t.boat.count()).toBe(0);
+});

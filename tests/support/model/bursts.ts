@@ -117,6 +117,9 @@ class BurstRun {
     const number = this.#random.below(this.#publishers.length);
     const { machine, boat } = this.#publishers[number]!;
     const count = this.#pick(1, 2, 5, 20, number < 2 ? this.#pick(20, 400) : 20);
+    // The first publisher keeps its messages. Readers of both releases must still get them once.
+    const isKept = number === 0 && this.#testbed.servers.some(isRaised);
+    const options = isKept ? { keepMs: 2000 } : {};
     machine.run(() => {
       for (let left = count; left > 0; left--) {
         const channel = this.#pick(...channels);
@@ -128,7 +131,7 @@ class BurstRun {
         const call =
           this.#random.below(100) === 0
             ? boat.txn({ do: [{ put: key, value: text }, { delete: key }] })
-            : boat.publish(channel, text);
+            : boat.publish(channel, text, options);
         this.#calls.push(call.catch((error: unknown) => this.#errors.push(error)));
       }
     });

@@ -256,6 +256,7 @@ export class RecipesModel implements MachineModel {
     const versions = this.#versions.filter((version) => version.revision <= revision);
     return [...new Map(versions.map((version) => [version.key, version])).values()]
       .filter((version) => version.text !== null && isWanted(version))
+      .filter(({ key }) => !key.startsWith("~boat-cache/"))
       .map(({ key, text, ttlMs }) => `${key}=${text} ${ttlMs > 0}`);
   }
 

@@ -100,6 +100,7 @@ const calls = {
   "Boat#mirror(1)": [(o) => dispose(boat.mirror(o))],
   "Boat#publish(3)": [(o) => boat.publish("c", "m", o)],
   "Boat#subscribe(1)": [(o) => dispose(boat.subscribe(o, ignore)), { prefix: "c/" }],
+  "Boat#subscribe(2)": [(o) => dispose(boat.subscribe("c", o))],
   "Boat#subscribe(3)": [(o) => dispose(boat.subscribe("c", ignore, o))],
   "Boat#queue(2)": [(o) => boat.queue("q", o)],
   "Boat#queue(2).defaults": [(o) => boat.queue("q", { defaults: o }).add(1), {}, "queue"],

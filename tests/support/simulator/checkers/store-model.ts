@@ -1372,7 +1372,10 @@ export class StoreModel {
       }
       if (write !== null || this.#valueAt(key, index) !== null) this.#change(index, key, write);
     }
-    if (publications.length > 0) this.#keep(at, publications, transaction);
+    const inStepOrder = [...transaction.lastPuts.values()].filter((put) =>
+      publications.includes(put),
+    );
+    if (publications.length > 0) this.#keep(at, inStepOrder, transaction);
     return reply;
   }
 }
@@ -1653,6 +1656,7 @@ class TransactionModel {
     const expiry =
       created === undefined ? this.#store.expiryOf(lease) : this.#store.expiryOfNew(created);
     this.writes.set(key, { value, lease, ...expiry });
+    this.lastPuts.delete(key);
     this.lastPuts.set(key, { kind: "publish", key, count: 1, value });
   }
 
