@@ -89,7 +89,7 @@ const interfaces: Record<string, string> = {
     encryption/key-file encryption/recipients export-format import/import key-copy load location
     restore-point restore/access restore/fit restore/restore s3/check-settings source spool stores
     target unchanged-copies writing/events writing/ownership writing/store-backup`,
-  library: `abort boat calls channels/subscription embedded-node entry errors host/host
+  library: `abort boat calls channels/message channels/subscription embedded-node entry errors host/host
     host/outage-guard host/retries key-calls lease monitoring/queue-metrics queue-requests
     queue/job-import
     queue/job-text queue/queue-admin queue/queue-texts running-calls status target tracing

@@ -344,10 +344,10 @@ const foreignPositionals =
 
 /** The missing arguments that a call accepts. */
 const acceptedPositionals = {
-  // Wrappers pass on an optional range, and a lock's optional callback and options. The emitter's
+  // Wrappers pass on an optional range, callback or options. The emitter's
   // constructor has the signature of Redis's.
   undefined: `Boat#list(1) Boat#pages(1) Boat#count(1) Tx#list(1) Boat#lock(2) Boat#lock(3)
-    Boat#semaphore(3) Boat#semaphore(4) Boat#elect(3) Boat#elect(4) Emitter(3)`,
+    Boat#semaphore(3) Boat#semaphore(4) Boat#elect(3) Boat#elect(4) Boat#subscribe(2) Emitter(3)`,
   // JSON's null is a value.
   null: `Boat#put(2) Boat#elect(2) Boat#publish(2) Cache#put(2) Tx#put(2) Queue#add(1) Queue#repeat(2) Tx#add(2)`,
 };

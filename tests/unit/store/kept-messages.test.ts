@@ -81,7 +81,10 @@ test("a channel whose messages have expired leaves nothing behind", () => {
 test("eviction takes the oldest messages, and ordinary data always fits", () => {
   const bench = new SessionStore();
   setQuota(bench, 50_000);
-  const revisions = Array.from({ length: 30 }, () => bench.write(publish("a", 9000, 5000)).revision);
+  const revisions = Array.from(
+    { length: 30 },
+    () => bench.write(publish("a", 9000, 5000)).revision,
+  );
   expect(revisionsOf(bench, "a")).toEqual(revisions.slice(-7));
   expect(bench.write(put("data", 35_000)).kind).toBe("written");
   expect(revisionsOf(bench, "a")).toEqual(revisions.slice(-2));
@@ -149,7 +152,9 @@ test("keeping needs level 12, a valid duration and a name that the library could
 test("a backup saves nothing of kept messages, but does save a channel's key with a TTL", () => {
   const bench = new SessionStore();
   const from = bench.write(publish("a", 100)).revision;
-  const to = bench.write(put(channelKeyOf("a"), 5, { expiry: { kind: "ttl", ttlMs: 100 } })).revision;
+  const to = bench.write(
+    put(channelKeyOf("a"), 5, { expiry: { kind: "ttl", ttlMs: 100 } }),
+  ).revision;
   bench.write({ kind: "delete", key: channelKeyOf("a") });
   const query = { kind: "changes-without-caches", from, to, skip: 0 };
   const { items } = changePageSchema.decode(readChangePage(bench.store, query).bytes);
