@@ -2,6 +2,7 @@
 import { expect, onTestFinished, spyOn, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { Watch } from "../../../src/client/watches/watch.ts";
+import type { Message } from "../../../src/index.ts";
 import { Calls } from "../../../src/library/calls.ts";
 import { watcherLimits } from "../../../src/operations/watch-messages.ts";
 import { errorOf, gate, requestsOf, times, useBench } from "./recipe-support.ts";
@@ -182,7 +183,7 @@ test("a resume that has missed nothing reads one entry in one request", async ()
 
 test("an unread subscription reads one page, and later delivers everything", async () => {
   await keepPages(["a", "b"]);
-  let subscription;
+  let subscription: AsyncIterable<Message>;
   const requests = await requestsOf(async () => {
     subscription = await t.other.subscribe("news", { fromOldest: true });
     await t.cluster.advance("5s");
