@@ -17,6 +17,7 @@ await runSubcommand({
     neighbors: "what one busy application does to the small calls and the lock of another",
     "app-cost": "the CPU time that a call costs the application, beside ioredis and BullMQ",
     "cache-messages": "a full cache, and publish and subscribe, beside Valkey",
+    "kept-messages": "publishing with `keepMs`, replaying and resuming, beside Valkey's streams",
     bursts: "what a burst of calls does to the application that makes it, beside Valkey",
     restore: "a restore in turns with the import of release 0.1.0, and the memory of an export",
     "backup-age": "the CPU time, requests and memory of a backup after a week and after years",

@@ -12,6 +12,7 @@ export type Calls = {
 };
 
 type OnMessage = (text: string) => void;
+type Command = (string | number)[];
 type ValkeyTarget = Extract<Target, { kind: "valkey" }>;
 
 const ttlMs = 3_600_000;
@@ -49,10 +50,10 @@ async function openVolatileValkey(target: ValkeyTarget, onMessage: OnMessage): P
 }
 
 /**
- * Returns a function that runs a write, and waits until the primary and one replica have synced it.
+ * Returns a function that runs commands, and waits until the primary and one replica have synced them.
  * WAITAOF blocks its connection, so each concurrent write has its own.
  */
-function durableWriter(target: ValkeyTarget): (...words: (string | number)[]) => Promise<unknown> {
+export function durableWriter(target: ValkeyTarget): (commands: Command[]) => Promise<unknown[]> {
   const idle = Array.from({ length: callersMax }, () => connectRedis(target));
   const prompter = connectRedis(target);
   let isPrompting = false;
@@ -65,26 +66,29 @@ function durableWriter(target: ValkeyTarget): (...words: (string | number)[]) =>
     isPrompting = false;
   }
 
-  return async (...words) => {
+  return async (commands) => {
     const connection = idle.pop();
-    const replies = connection
-      .pipeline()
-      .call(...words)
-      .call("WAITAOF", 1, 1, 0)
-      .exec();
+    const pipeline = connection.pipeline();
+    for (const words of commands) pipeline.call(...words);
+    const pending = pipeline.call("WAITAOF", 1, 1, 0).exec();
     if (!isPrompting) void promptReplicas();
-    const [[writeError, reply], [waitError]] = await replies;
+    const results: [error: Error | null, reply: unknown][] = await pending;
     idle.push(connection);
-    if (writeError ?? waitError) throw writeError ?? waitError;
-    return reply;
+    for (const [error] of results) if (error !== null) throw error;
+    return results.map(([, reply]) => reply);
   };
+}
+
+export async function waitForReplicas(redis: ReturnType<typeof connectRedis>): Promise<void> {
+  while ((await redis.info("replication")).match(/state=online/g)?.length !== 2) await sleep(100);
 }
 
 /** Valkey does not store what PUBLISH sends, so the messages are the entries of a stream. */
 async function openDurableValkey(target: ValkeyTarget, onMessage: OnMessage): Promise<Calls> {
   const redis = connectRedis(target);
-  while ((await redis.info("replication")).match(/state=online/g)?.length !== 2) await sleep(100);
-  const write = durableWriter(target);
+  await waitForReplicas(redis);
+  const writeAll = durableWriter(target);
+  const write = async (...words: Command): Promise<unknown> => (await writeAll([words]))[0];
 
   async function readStream(): Promise<never> {
     const subscriber = connectRedis(target);
