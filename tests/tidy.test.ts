@@ -89,11 +89,10 @@ const interfaces: Record<string, string> = {
     encryption/key-file encryption/recipients export-format import/import key-copy load location
     restore-point restore/access restore/fit restore/restore s3/check-settings source spool stores
     target unchanged-copies writing/events writing/ownership writing/store-backup`,
-  library: `abort boat calls channels/message channels/subscription embedded-node entry errors host/host
-    host/outage-guard host/retries key-calls lease monitoring/queue-metrics queue-requests
-    queue/job-import
-    queue/job-text queue/queue-admin queue/queue-texts running-calls status target tracing
-    transaction warnings`,
+  library: `abort boat calls channels/message channels/subscription embedded-node entry errors
+    host/host host/outage-guard host/retries key-calls lease monitoring/queue-metrics queue-requests
+    queue/job-import queue/job-text queue/queue-admin queue/queue-texts running-calls status target
+    tracing transaction warnings`,
   adapters: "",
   node: `backup-folder budgets config convert-files data-folder executable-claim first-start
     folder-lost join link-filter logger lost-log-guard process-host release rescue-advice

@@ -245,6 +245,7 @@ export const coverageCounters = {
 
 /** The counters for situations that occur in fewer than 1 in 50 seeds. */
 const rareCounters: ReadonlySet<string> = new Set<CoverageName>([
+  "messages-unfit",
   "snapshots-at-stop",
   "repairs-refused",
   "journal-reads-failed",
