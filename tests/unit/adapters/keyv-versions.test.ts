@@ -153,6 +153,13 @@ test.each(namespaces.flatMap((first) => namespaces.map((second) => [first, secon
   },
 );
 
+test("without Keyv 6, a TTL of 0 is refused, and deletes nothing", async () => {
+  const store = new KeyvBoat(t.boat);
+  await store.set("k", "old");
+  expect((await errorOf(store.set("k", "new", 0))).code).toBe("invalid-argument");
+  expect(await store.get("k")).toBe("old");
+});
+
 test("a sole Keyv 6 can change its namespace", async () => {
   const keyv = new Keyv6({ store: new KeyvBoat(t.boat).on("error", () => {}) });
   for (const namespace of ["a", "b"]) {

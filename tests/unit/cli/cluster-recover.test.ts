@@ -201,6 +201,7 @@ describe("the recovered cluster", () => {
     const { exit, stderr } = await recover(old, ...flags);
     expect([exit, readdirSync(out.path)]).toEqual([2, []]);
     expect(stderr).toContain(`cluster recover --data ${old.path} --from 1 --out `);
+    expect(stderr).toContain("copy the files node2.* into a folder of their own");
     expect((await recover(old, "--from", "2", "--dry-run")).stdout).toMatch(/^next: .* --from 1 /m);
 
     using own = Folder.of(logOf(2, members));

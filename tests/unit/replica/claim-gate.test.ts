@@ -7,6 +7,7 @@ function createGate({ applied = 5, isSettled = true, isTimeKnown = true } = {}) 
   const previews = [];
   const claims = {
     sessionOf: () => ({ acknowledged: 1, needsRenewal: false }),
+    hasSession: (session) => session !== 1,
     preview(_, time, items) {
       previews.push({ time, items });
       return { reply: "empty", leavesItems: false };
@@ -21,7 +22,7 @@ function createGate({ applied = 5, isSettled = true, isTimeKnown = true } = {}) 
   });
   gate.followLeadership();
   const claim = { term: 2, source: "q", items: 1 };
-  const decide = () => gate.decide({ now: 130, session: 1, sequence: 1, claim }).kind;
+  const decide = (session = 1) => gate.decide({ now: 130, session, sequence: 1, claim }).kind;
   return { gate, claim, previews, decide };
 }
 
@@ -43,4 +44,13 @@ test("a preview uses the turn's time, and asks for as many items as the unapplie
   for (const items of [1, 2, 4]) gate.onProposed({ ...claim, items }, 10 + items);
   gate.onApplied(11);
   expect([decide(), previews]).toEqual(["hold", [{ time: 1030, items: 6 }]]);
+});
+
+test("the skipped claims of a session are forgotten some time after it has ended", () => {
+  const { gate, decide } = createGate();
+  const areKnown = () => [1, 2].map((session) => gate.mayBePassed({ session, sequence: 1 }));
+  for (const session of [1, 2]) decide(session);
+  expect(areKnown()).toEqual([true, true]);
+  for (let session = 3; session < 2000; session++) decide(session);
+  expect(areKnown()).toEqual([false, true]);
 });

@@ -213,3 +213,10 @@ test("a nested transaction is not parsed again at each level of nesting", () => 
   };
   expect(readsAt(50)).toBe(readsAt(1));
 });
+
+test("a page of jobs is printed like a page of keys", () => {
+  const page = { revision: 7, items: [], continueAfter: "a" };
+  expect(replyToSexp({ ...page, kind: "jobs-listed" })).toEqual(
+    replyToSexp({ ...page, kind: "listed" }),
+  );
+});
