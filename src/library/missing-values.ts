@@ -53,6 +53,7 @@ const byName: Decisions = {
       "write `entry?.revision ?? 0` to require that a missing key is still missing, or omit it",
   },
   ...each("ifAbsent keepLease dryRun bootstrap learner", flag),
+  tags: orOmit("for an entry that no tag invalidates"),
   schema: orOmit("to skip the validation"),
 
   // Amounts

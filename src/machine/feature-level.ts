@@ -60,6 +60,9 @@ export const claimLevel: FeatureLevel = featureLevel(12);
 /** The first level at which a node finds, lists, counts or summarizes a queue's jobs in one read. */
 export const questionsLevel: FeatureLevel = featureLevel(12);
 
+/** The first level at which cache entries can have tags. */
+export const tagsLevel: FeatureLevel = featureLevel(12);
+
 /**
  * The lowest level at which this release serves clients. A leader that finds the cluster below it
  * raises the level first, so clients need no code for lower levels.

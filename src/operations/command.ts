@@ -121,6 +121,19 @@ export function isConditionMet(condition: PutCondition, revision: Revision): boo
  */
 export type KeyRange = { readonly prefix: string; readonly from: string; readonly to: string };
 
+/** A put of a cache entry that also writes the keys of its tags (cache-tags.ts). */
+export type TaggedPut = {
+  readonly kind: "tagged-put";
+  readonly key: string;
+  /** The value without the header, which the store adds. */
+  readonly value: Uint8Array;
+  /** A fill also fails if a write has named one of the tag keys since. */
+  readonly condition: PutCondition;
+  readonly expiry: Extract<KeyExpiry, { kind: "ttl" }> | null;
+  /** Distinct binary strings. */
+  readonly tags: readonly string[];
+};
+
 export type Operation =
   | {
       readonly kind: "put";
@@ -234,6 +247,7 @@ export type Operation =
       /** Keeps the messages for this long (kept-messages.ts). Requires feature level 12. */
       readonly keepMs?: number | undefined;
     }
+  | TaggedPut
   /** Always fails, which aborts the transaction that runs it. */
   | { readonly kind: "abort" }
   /**

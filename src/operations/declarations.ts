@@ -5,6 +5,7 @@
  */
 import { unreachable } from "../base/assert.ts";
 import { noRevision, type Revision } from "../base/ids.ts";
+import { tagKeysOf } from "./cache-tags.ts";
 import {
   type Compare,
   isReversedList,
@@ -119,6 +120,14 @@ const declarations = {
     writes: "store",
     appliedReplies: ["written"],
     isStep: true,
+  },
+  "tagged-put": {
+    level: 12,
+    targets: (put) => [put.key, ...tagKeysOf(put)],
+    reads: ({ key, condition }) => (condition.kind === "always" ? [] : [key]),
+    writes: "store",
+    appliedReplies: ["written"],
+    isStep: false,
   },
   update: { ...onOwnKey, level: 2, writes: "store", appliedReplies: ["written"], isStep: true },
   cas: { ...onOwnKey, level: 1, writes: "store", appliedReplies: ["written"], isStep: false },

@@ -44,6 +44,7 @@ import {
   hasAuthor,
   withAuthor,
 } from "./author-header.ts";
+import { hasValidTags, tagLimits } from "./cache-tags.ts";
 import { isChannelKey } from "./channel-keys.ts";
 import {
   type Compare,
@@ -271,6 +272,17 @@ const operationFields = {
   "cache-check": [110, { key, known: revision, since: optional(index) }],
   // The following operation requires feature level 11, and its last field requires level 12.
   publish: [120, { key, count: positive, value, keepMs: optional(ttlMs) }],
+  // The following operation requires feature level 12.
+  "tagged-put": [
+    130,
+    {
+      key,
+      value,
+      condition,
+      expiry: nullable(union({ ttl: expiries.ttl })),
+      tags: array(byteString(tagLimits.bytesMax), tagLimits.countMax),
+    },
+  ],
 } as const;
 
 export const operationKinds: readonly string[] = Object.keys(operationFields);
@@ -353,6 +365,7 @@ const uncheckedOperation: Schema<Operation> = union({
     if (decoded.kind === "incr-with-ttl" || decoded.kind === "incr-until")
       return { ...decoded, kind: "incr" };
     if (decoded.kind === "publish") return isValidPublication(decoded) ? decoded : undefined;
+    if (decoded.kind === "tagged-put") return hasValidTags(decoded) ? decoded : undefined;
     if (decoded.kind === "reversed-list") return { ...decoded, kind: "list", isReversed: true };
     return decoded;
   },

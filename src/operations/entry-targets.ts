@@ -1,6 +1,7 @@
 /**
  * Finds the cache entries that an operation names, whether or not they exist. A range is widened to
  * a prefix, and both branches of a transaction count, so the result can include too many entries.
+ * A "tagged-put" does not name its tag keys, because it invalidates no tag.
  */
 import { cachesPrefix, isCacheKey } from "./cache-keys.ts";
 import type { KeyRange, Operation } from "./command.ts";

@@ -45,6 +45,7 @@
  *    jobs.
  *    `freeSlots` in "take" and `claimAgeMs` in "admit", for prefetching under a rate (rate-window.ts).
  *    `keepMs` in "publish" (kept-messages.ts).
+ *    "tagged-put" (cache-tags.ts).
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */

@@ -229,7 +229,13 @@ const syntaxes: Readonly<
   Record<
     Exclude<
       Operation["kind"],
-      "txn" | "access" | "access-read" | "cache-check" | "publish" | RestoreStep["kind"]
+      | "txn"
+      | "access"
+      | "access-read"
+      | "cache-check"
+      | "tagged-put"
+      | "publish"
+      | RestoreStep["kind"]
     >,
     Syntax & { readonly usage: string }
   >
@@ -694,6 +700,10 @@ export function operationToSexp(operation: Operation): Sexp {
   if (operation.kind === "access") return accessToSexp(operation.change);
   if (operation.kind === "access-read") return tagged(operation.kind, symbol(operation.query.kind));
   if (operation.kind === "cache-check") return tagged(operation.kind, keyToSexp(operation.key));
+  if (operation.kind === "tagged-put") {
+    const fields = formatFields({ ...operation, kind: "put" }, syntaxes.put);
+    return tagged(operation.kind, ...fields, tagged("tags", ...operation.tags.map(keyToSexp)));
+  }
   if (operation.kind === "publish") {
     const messages = splitMessages(operation.key, operation) ?? [operation.value];
     const keep = operation.keepMs === undefined ? [] : [tagged("keep-ms", operation.keepMs)];

@@ -10,6 +10,7 @@ import { keyNameRule } from "../protocol/named-keys.ts";
 import type { Schema } from "../protocol/schema.ts";
 import type { AccessQuery } from "./access-commands.ts";
 import { accessChangeSchema, accessLimits, accessQuerySchema } from "./access-commands.ts";
+import { tagHeaderBytes, tagKeysOf } from "./cache-tags.ts";
 import {
   type Compare,
   firstLevelLimits,
@@ -20,6 +21,7 @@ import {
   ownExpiryOf,
   type StoreLimits,
   storeLimits,
+  type TaggedPut,
   type TxnOperation,
 } from "./command.ts";
 import { isTxnOperation, stepsOf } from "./declarations.ts";
@@ -119,6 +121,8 @@ function validateOtherOperation(
         ttlProblem
       );
     }
+    case "tagged-put":
+      return validateTaggedPut(operation, limits);
     case "cas": {
       const { key, expected, value } = operation;
       const keyBytes = limits === firstLevelLimits ? 0 : key.length;
@@ -223,6 +227,17 @@ function validateOtherOperation(
     default:
       return unreachable(operation);
   }
+}
+
+function validateTaggedPut(put: TaggedPut, limits: StoreLimits): InvalidOperationReason | null {
+  const { key, value, condition, expiry, tags } = put;
+  const problem = validateOperation({ kind: "put", key, value, condition, expiry }, limits);
+  if (problem !== null) return problem;
+  if (tagHeaderBytes(tags) + value.length > limits.valueBytesMax) return "value-too-long";
+  const lengths = tagKeysOf(put).map(({ length }) => length);
+  if (Math.max(...lengths) > limits.keyBytesMax) return "key-too-long";
+  const bytes = lengths.reduce((sum, length) => sum + length, key.length + value.length);
+  return validateTotal(bytes, limits);
 }
 
 function validateTimedStep(step: TimedStep, limits: StoreLimits): InvalidOperationReason | null {

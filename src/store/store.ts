@@ -27,6 +27,7 @@ import {
 } from "../machine/sessions.ts";
 import type { EntryPosition } from "../machine/state-machine.ts";
 import { cacheCheckLevel } from "../operations/cache-check.ts";
+import { tagKeysOf } from "../operations/cache-tags.ts";
 import type { TimeCommand } from "../operations/clock-operations.ts";
 import {
   type HistoryItem,
@@ -70,6 +71,7 @@ import { answerUserQuery, applyUserChange } from "./access/user-operations.ts";
 import { checkEntry } from "./caches/check-entry.ts";
 import { affectsKeptMessages, keepMessages } from "./caches/keep-messages.ts";
 import { compactReservedChanges } from "./caches/reserved-prefix.ts";
+import { applyTaggedPut } from "./caches/tagged-put.ts";
 import { WriteLog } from "./caches/write-log.ts";
 import { applyJump, applyRestoreStep, applyStoreId } from "./identity.ts";
 import { countKeys } from "./keys/count.ts";
@@ -368,6 +370,7 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
     );
   switch (operation.kind) {
     case "put":
+    case "tagged-put":
       return applyConditionalPut(store, context, operation);
     case "update":
       return applyUpdate(store, context, operation);
@@ -526,15 +529,19 @@ const usersReply = (answer: UserAnswer): Reply => ({
 function applyConditionalPut(
   store: Store,
   context: EntryContext,
-  { key, value, condition, expiry }: Extract<Operation, { kind: "put" }>,
+  put: Extract<Operation, { kind: "put" | "tagged-put" }>,
 ): Reply {
+  const { key, value, condition, expiry } = put;
   if (condition.kind !== "always") {
     const current = store.keys.revisionOf(key);
     const since = condition.kind === "revision" ? condition.unwrittenSince : undefined;
-    const isOutdated = since !== undefined && store.cacheWrites.writtenAt(key) > since;
+    const named = put.kind === "put" ? [key] : [key, ...tagKeysOf(put)];
+    const isOutdated =
+      since !== undefined && named.some((one) => store.cacheWrites.writtenAt(one) > since);
     if (isOutdated || !isConditionMet(condition, current))
       return { kind: "condition-failed", revision: current };
   }
+  if (put.kind === "tagged-put") return applyTaggedPut(store, context, put);
   const lease = leaseForPut(store, context, { key, value, expiry });
   if (typeof lease !== "number") return lease;
   const { revision } = context;

@@ -103,6 +103,8 @@ export class StoreWork implements MachineWork<StoreCommand, ReadOperation> {
       case "put":
       case "delete":
         return changeUs(operation.key);
+      case "tagged-put":
+        return (1 + operation.tags.length) * changeUs(operation.key);
       case "publish":
         return (operation.keepMs === undefined ? 2 : 3) * prices.change;
       case "get":

@@ -146,6 +146,7 @@ export function describeOperation(operation: Operation): string {
     case "publish":
       return `${operation.kind} ${quoteKey(operation.key)}`;
     case "update":
+    case "tagged-put":
       return `put ${quoteKey(operation.key)}`;
     case "delete":
       return `del ${quoteKey(operation.key)}`;

@@ -172,6 +172,7 @@ export function refersToStore(operation: Operation): boolean {
     return comparesNumbers(operation.compare) || stepsOf(operation).some(refersToStore);
   if (operation.kind === "put" || operation.kind === "update")
     return operation.condition.kind === "revision" || operation.expiry?.kind === "lease";
+  if (operation.kind === "tagged-put") return operation.condition.kind === "revision";
   if (operation.kind === "history") return operation.before > 1;
   if (operation.kind === "jump" || operation.kind === "lease-grant") return false;
   return (

@@ -1,5 +1,6 @@
 /** Estimates what an operation costs: its work in the cluster, its size, and its memory. */
 import { unreachable } from "../../base/assert.ts";
+import { tagHeaderBytes } from "../../operations/cache-tags.ts";
 import type { Compare, Operation } from "../../operations/command.ts";
 import { operandsOf } from "../../operations/validation.ts";
 
@@ -46,6 +47,8 @@ function stepUs(step: Operation): number {
       return Math.min(step.limit * prices.queueChange, prices.range);
     case "schedule":
       return prices.queueChange + valueUs(step);
+    case "tagged-put":
+      return (1 + step.tags.length) * prices.change + valueUs(step);
     case "publish":
       return (step.keepMs === undefined ? 2 : 3) * prices.change + valueUs(step);
     case "queue-query":
@@ -115,6 +118,7 @@ export const payloadBytes = (operation: Operation): number =>
 type Part = Operation | Compare;
 
 function keyBytes(part: Part): number {
+  if ("tags" in part) return part.key.length + tagHeaderBytes(part.tags);
   if ("key" in part) return part.key.length;
   if ("prefix" in part) return part.prefix.length;
   return "keys" in part && typeof part.keys === "string" ? part.keys.length : 0;

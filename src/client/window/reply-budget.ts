@@ -7,6 +7,7 @@
  * client has not seen may have the largest size.
  */
 
+import { tagHeaderBytes } from "../../operations/cache-tags.ts";
 import { type Operation, type Reply, storeLimits } from "../../operations/command.ts";
 import { streamLimits } from "../../protocol/stream/packets.ts";
 import type { Call } from "../call.ts";
@@ -28,7 +29,8 @@ const rememberedKeysMax = 10_000;
 
 /** Returns true if no earlier value of the operation's key is left after it. */
 function replacesValue(operation: Operation): operation is Operation & { readonly key: string } {
-  if (operation.kind === "put") return operation.condition.kind === "always";
+  if (operation.kind === "put" || operation.kind === "tagged-put")
+    return operation.condition.kind === "always";
   return operation.kind === "delete" || operation.kind === "incr";
 }
 
@@ -94,7 +96,8 @@ export class ReplyBudget {
     if (!("key" in step && "value" in step) || step.value === null) return;
     // If a condition fails, the earlier value stays.
     const keptBytes = isCertain ? 0 : this.#valueBytes.get(step.key);
-    if (keptBytes !== undefined) this.#remember(step.key, Math.max(keptBytes, step.value.length));
+    const bytes = step.value.length + (step.kind === "tagged-put" ? tagHeaderBytes(step.tags) : 0);
+    if (keptBytes !== undefined) this.#remember(step.key, Math.max(keptBytes, bytes));
   }
 
   /** If later writes have passed the read, they may have made its values larger. */

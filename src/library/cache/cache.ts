@@ -4,9 +4,15 @@
  */
 
 import { freeBytes } from "../../base/bytes.ts";
-import { cacheLevel } from "../../machine/feature-level.ts";
+import { cacheLevel, tagsLevel } from "../../machine/feature-level.ts";
 import { cachePrefixOf } from "../../operations/cache-keys.ts";
-import { type PutCondition, putOperation, storeLimits } from "../../operations/command.ts";
+import { tagHeaderBytes, tagKeyInCache, tagOfKeyInCache } from "../../operations/cache-tags.ts";
+import {
+  type Operation,
+  type PutCondition,
+  putOperation,
+  storeLimits,
+} from "../../operations/command.ts";
 import { cacheShare } from "../../operations/limits.ts";
 import { nameEnd } from "../../operations/name-end.ts";
 import { untilAborted } from "../abort.ts";
@@ -33,6 +39,7 @@ import {
 import {
   checkedKey,
   decodedEntry,
+  decodeKey,
   type Entry,
   encodeBound,
   encodeKey,
@@ -48,18 +55,27 @@ import type { AsJson } from "../queue/json-types.ts";
 import { warnOnce } from "../warnings.ts";
 import { deleteLargeRange } from "../writes.ts";
 import type { EntryReads } from "./entry-reads.ts";
-import { type Loads, parseIfJson } from "./loads.ts";
+import { fillConditionOf, type Loads, parseIfJson } from "./loads.ts";
+import type { EntryRead, Hit } from "./local-copies.ts";
+import { checkedTag, checkedTags, checkTagList, escapeValue, noTags } from "./tags.ts";
 
 /** Options for a cache's `put`. */
 export type CachePutOptions = CallOptions & {
   /** Milliseconds after which the entry expires. By default, it stays until it is evicted. */
   readonly ttlMs?: number;
+  /** Tags by which `invalidate` can remove the entry. They require feature level 12. */
+  readonly tags?: readonly string[];
 };
 
 /** Options for `getOrLoad`. */
 export type GetOrLoadOptions = {
   /** Milliseconds after which a loaded value expires. */
   readonly ttlMs: number;
+  /**
+   * Tags by which `invalidate` can remove a loaded value. `load` can add to this array while it
+   * runs. They require feature level 12.
+   */
+  readonly tags?: readonly string[];
   /**
    * Milliseconds to wait for the cache before loading the value anyway. It does not limit the load.
    * Default: the `timeoutMs` passed to `connect`.
@@ -69,8 +85,29 @@ export type GetOrLoadOptions = {
   readonly signal?: AbortSignal;
 };
 
-const writeOptions: readonly (keyof CachePutOptions)[] = ["ttlMs", ...callOptions];
-const otherNames: Replacements = { ttl: "`ttlMs`, in milliseconds" };
+const writeOptions: readonly (keyof CachePutOptions)[] = ["ttlMs", "tags", ...callOptions];
+const otherNames: Replacements = { ttl: "`ttlMs`, in milliseconds", tag: "`tags`, an array" };
+
+/** @internal What `lookUp` has found. */
+export type CacheLookup = {
+  /** The stored entry, even if it has been invalidated. */
+  readonly entry: Entry | null;
+  /** The entry's tags that have been invalidated. If there are any, the entry is stale. */
+  readonly invalidatedTags: readonly string[];
+  /**
+   * Stores a value that was computed after the lookup. Returns false if it does not fit, or if the
+   * entry has changed or one of the new tags has been invalidated since the lookup.
+   */
+  readonly fill: (value: Value, options?: CachePutOptions) => Promise<boolean>;
+};
+
+/** A value to store. A fill has a condition. */
+type EntryWrite = {
+  readonly value: Uint8Array;
+  readonly ttlMs: number | undefined;
+  readonly tags: readonly string[];
+  readonly condition?: PutCondition;
+};
 
 /** @internal */
 export type CacheHost = {
@@ -85,13 +122,14 @@ export type CacheHost = {
 /** Below the caches' level, their keys are ordinary keys that the store would never evict. */
 const atCacheLevel = { levelMin: cacheLevel } as const;
 const asFill: SendOptions = { ...atCacheLevel, isBackground: true };
+const atTagsLevel = { levelMin: tagsLevel } as const;
 
 /**
  * A cache, returned by `boat.cache`. Its entries may disappear at any time, oldest write first. They
  * never cause another write to be rejected.
  *
- * Once a `put`, `delete` or `clear` has resolved, no later read on any client returns the older value.
- * Repeated hits come from the client's memory, and replacing or deleting an entry can take about
+ * Once a `put`, `delete`, `invalidate` or `clear` has resolved, no later read on any client returns the
+ * older value. Repeated hits come from the client's memory, and replacing or deleting an entry can take about
  * 10 ms longer while another client is reading the cache.
  */
 export class Cache {
@@ -114,8 +152,8 @@ export class Cache {
    * not stored if it is `undefined`, or while the client has a backlog.
    *
    * Concurrent misses of one client share one load, unless it has taken more than 30 seconds. If any
-   * client writes the key or clears the cache during a load, the loaded value is not stored, and
-   * later calls do not share it.
+   * client writes the key, invalidates one of its tags or clears the cache during a load, the loaded
+   * value is not stored, and later calls do not share it.
    * If the read times out, the call emits a warning and loads the value. During an outage, it does
    * so at once, and the client runs one load for each key at a time.
    */
@@ -130,11 +168,14 @@ export class Cache {
     checkOptions(options ?? {}, writeOptions, call, otherNames);
     const ttlMs = checkTtl(options?.ttlMs, { call, name: "ttlMs" });
     if (ttlMs === undefined) throw missingError({ call, name: "ttlMs" });
+    const { tags = noTags } = options;
+    checkTagList(tags, call);
     const { calls, loads, reads } = this.#host;
     calls.checkCall(options);
     const hit = reads.copies?.hit(this.#prefix, keyInCache) ?? null;
     const parsed = hit === null ? undefined : parseIfJson(hit.text);
     if (parsed !== undefined) return parsed as AsJson<T>;
+    checkedTags(tags, call);
     const storedKey = this.#prefix + keyInCache;
     const { signal, timeoutMs } = options;
     const value = loads.getOrLoad(storedKey, {
@@ -142,10 +183,11 @@ export class Cache {
       signal,
       timeoutMs,
       load,
-      write: async (json, condition) => {
-        const value = encodeIfFits(json, call);
+      tags: () => checkedTags(tags, call),
+      write: async (json, fill) => {
+        const value = encodeIfFits(json, fill.tags, call);
         if (value === null) this.#warnOfSize(storeLimits.valueBytesMax);
-        else await this.#put(storedKey, value, { ttlMs }, condition);
+        else await this.#put(storedKey, { value, ttlMs, ...fill }, {}, asFill);
       },
     });
     return (await (signal === undefined
@@ -161,11 +203,40 @@ export class Cache {
     const { calls, reads } = this.#host;
     calls.checkCall(options);
     const hit = reads.copies?.hit(this.#prefix, keyInCache) ?? null;
-    if (hit !== null)
-      return decodedEntry(key, hit.stored, { bytes: hit.stored.value.slice(), decoded: hit.text });
-    const { found, text } = await reads.read(this.#prefix + keyInCache, options);
-    if (found === null || text === undefined) return found && entryAt(keyInCache, found);
-    return decodedEntry(key, found, { bytes: found.value, decoded: text });
+    if (hit !== null) return entryOfHit(key, hit);
+    const read = await reads.read(this.#prefix + keyInCache, options);
+    return read.invalidated === undefined ? entryOfRead(key, read) : null;
+  }
+
+  /**
+   * @internal Like `get`, for an adapter whose framework reads and writes in separate calls, and
+   * serves an invalidated entry while it computes the next one.
+   */
+  async lookUp(key: string, options: CallOptions = {}): Promise<CacheLookup> {
+    const call = "cache.lookUp";
+    const keyInCache = this.#encodeKey(key, call);
+    const storedKey = this.#prefix + keyInCache;
+    checkOptions(options, callOptions, call);
+    const { calls, reads } = this.#host;
+    calls.checkCall(options);
+    const hit = reads.copies?.hit(this.#prefix, keyInCache) ?? null;
+    const read: Omit<EntryRead, "writtenAt"> =
+      hit === null
+        ? await reads.read(storedKey, options)
+        : { found: hit.stored, index: reads.copies!.indexOf(storedKey) };
+    const condition = fillConditionOf(read);
+    const { store } = calls.client;
+    return {
+      entry: hit === null ? entryOfRead(key, read) : entryOfHit(key, hit),
+      invalidatedTags: read.invalidated?.map((one) => decodeKey(tagOfKeyInCache(one))) ?? noTags,
+      fill: async (value, limits = {}) => {
+        const write = this.#prepareWrite(value, limits, "cache.fill");
+        if (write !== null && this.#isInOutage) return await reads.outages.reject();
+        // The log index of the lookup means nothing in another store.
+        if (write === null || store?.isReplaced === true) return false;
+        return await this.#put(storedKey, { ...write, condition }, limits, atTagsLevel);
+      },
+    };
   }
 
   /**
@@ -176,24 +247,23 @@ export class Cache {
   async put(key: string, value: Value, options: CachePutOptions = {}): Promise<boolean> {
     const call = "cache.put";
     const storedKey = this.#storedKey(key, call);
-    checkOptions(options, writeOptions, call, otherNames);
-    const ttlMs = checkTtl(options.ttlMs, { call, name: "ttlMs" });
-    const bytes = encodeIfFits(value, call);
-    const { calls, loads, reads } = this.#host;
-    if (bytes !== null && reads.outages.state === "outage") {
-      calls.checkCall(options);
-      return await reads.outages.reject();
-    }
-    loads.discard(storedKey);
-    if (bytes !== null)
-      return await this.#put(
-        storedKey,
-        bytes,
-        ttlMs === undefined ? options : { ...options, ttlMs },
-      );
-    this.#warnOfSize(storeLimits.valueBytesMax);
-    await this.#delete(storedKey, options);
+    const write = this.#prepareWrite(value, options, call);
+    if (write !== null && this.#isInOutage) return await this.#host.reads.outages.reject();
+    this.#host.loads.discard(storedKey);
+    if (write !== null) return await this.#put(storedKey, write, options, atCacheLevel);
+    await this.#delete(storedKey, options, atCacheLevel);
     return false;
+  }
+
+  /**
+   * Invalidates all entries of this cache that have the tag, with one small write. Loads with the tag
+   * that have already begun are not stored. Requires feature level 12.
+   */
+  async invalidate(tag: string, options: CallOptions = {}): Promise<void> {
+    const call = "cache.invalidate";
+    const tagKey = this.#prefix + tagKeyInCache(checkedTag(tag, { call, name: "tag" }));
+    checkOptions(options, callOptions, call);
+    await this.#delete(tagKey, options, atTagsLevel);
   }
 
   /** Deletes an entry, and returns whether it existed. */
@@ -202,7 +272,7 @@ export class Cache {
     const storedKey = this.#storedKey(key, call);
     checkOptions(options, callOptions, call);
     this.#host.loads.discard(storedKey);
-    return await this.#delete(storedKey, options);
+    return await this.#delete(storedKey, options, atCacheLevel);
   }
 
   /**
@@ -247,27 +317,42 @@ export class Cache {
     return checkedKey(key, argument);
   }
 
+  get #isInOutage(): boolean {
+    return this.#host.reads.outages.state === "outage";
+  }
+
+  /** Checks the arguments of a write. Returns null if the value is too large. */
+  #prepareWrite(given: Value, options: CachePutOptions, call: string): EntryWrite | null {
+    checkOptions(options, writeOptions, call, otherNames);
+    const ttlMs = checkTtl(options.ttlMs, { call, name: "ttlMs" });
+    const tags = options.tags === undefined ? noTags : checkedTags(options.tags, call);
+    const value = encodeIfFits(given, tags, call);
+    this.#host.calls.checkCall(options);
+    if (value !== null) return { value, ttlMs, tags };
+    this.#warnOfSize(storeLimits.valueBytesMax);
+    return null;
+  }
+
   /**
    * Takes ownership of the value, and returns whether it was stored. If it does not fit, the store
    * deletes the old value.
    */
   async #put(
     key: string,
-    value: Uint8Array,
-    options: CachePutOptions,
-    fillCondition?: PutCondition,
+    { value, ttlMs, tags, condition = { kind: "always" } }: EntryWrite,
+    options: CallOptions,
+    how: SendOptions,
   ): Promise<boolean> {
-    const { ttlMs } = options;
     const expiry = ttlMs === undefined ? null : ({ kind: "ttl", ttlMs } as const);
-    const put = putOperation(key, value, {
-      condition: fillCondition ?? { kind: "always" },
-      expiry,
-    });
+    const put: Operation =
+      tags.length === 0
+        ? putOperation(key, value, { condition, expiry })
+        : { kind: "tagged-put", key, value, condition, expiry, tags };
     try {
       const { reply } = await this.#host.calls.send(
         put,
         options,
-        fillCondition ? asFill : atCacheLevel,
+        tags.length === 0 ? how : { ...how, ...atTagsLevel },
       );
       if (reply.kind === "condition-failed") return false;
       if (reply.kind !== "written" && reply.kind !== "store-full") throw replyError(reply);
@@ -292,8 +377,8 @@ export class Cache {
     warnOnce("cache-failing", text, `a large value in ${cache}`);
   }
 
-  async #delete(key: string, options: CallOptions): Promise<boolean> {
-    const sent = this.#host.calls.send({ kind: "delete", key }, options, atCacheLevel);
+  async #delete(key: string, options: CallOptions, how: SendOptions): Promise<boolean> {
+    const sent = this.#host.calls.send({ kind: "delete", key }, options, how);
     const { reply } = await withStack(sent);
     if (reply.kind !== "deleted" && reply.kind !== "absent") throw replyError(reply);
     return reply.kind === "deleted";
@@ -316,10 +401,24 @@ function checkLength(argument: Argument, text: string, otherBytes: number): void
     throw tooLongError(argument, `at most ${bytesMax} bytes long`, text);
 }
 
-/** Like `encodeValue`, but returns null if the value is too large. */
-function encodeIfFits(value: Value, call: string): Uint8Array | null {
+const entryOfHit = (key: string, { stored, text }: Hit): Entry =>
+  decodedEntry(key, stored, { bytes: stored.value.slice(), decoded: text });
+
+function entryOfRead(
+  key: string,
+  { found, text }: Pick<EntryRead, "found" | "text">,
+): Entry | null {
+  if (found === null || text === undefined) return found && entryAt(encodeKey(key), found);
+  return decodedEntry(key, found, { bytes: found.value, decoded: text });
+}
+
+/** Like `encodeValue`, but returns null if the value and its tags are too large. */
+function encodeIfFits(value: Value, tags: readonly string[], call: string): Uint8Array | null {
   try {
-    return encodeValue(value, { call, name: "value" });
+    const encoded = encodeValue(value, { call, name: "value" });
+    const bytes = tags.length === 0 ? escapeValue(encoded) : encoded;
+    const headerBytes = tags.length === 0 ? 0 : tagHeaderBytes(tags);
+    return headerBytes + bytes.length <= storeLimits.valueBytesMax ? bytes : null;
   } catch (error) {
     if (hasCode(error, "value-too-long")) return null;
     throw error;

@@ -1,23 +1,29 @@
 /**
  * Sends the reads of cache entries for one client, across all of its caches and namespaces, and
  * reports them to its local copies. If the client has a value, the read is a "cache-check", whose
- * reply does not repeat that value.
+ * reply does not repeat that value. If an entry has tags, their keys are read after it, unless the
+ * client keeps them.
  */
 
-import { maxTime, noIndex, noRevision } from "../../base/ids.ts";
+import { type LogIndex, maxTime, noIndex, noRevision } from "../../base/ids.ts";
 import { cacheLevel } from "../../machine/feature-level.ts";
+import { cacheNameOf, cachePrefixOf } from "../../operations/cache-keys.ts";
+import { isUninvalidated } from "../../operations/cache-tags.ts";
 import { getOperation, type Operation } from "../../operations/command.ts";
 import { checkValue } from "../arguments.ts";
 import { withStack, withStackOfCall } from "../call-stack.ts";
-import type { CallOptions, Calls } from "../calls.ts";
+import { type CallOptions, type Calls, limitsIn } from "../calls.ts";
 import { hasCode, replyError } from "../errors.ts";
 import { OutageGuard, type OutageTiming } from "../host/outage-guard.ts";
 import { CheckSupport } from "./check-support.ts";
 import { Clears } from "./clears.ts";
 import { type EntryRead, LocalCopies, type PendingRead } from "./local-copies.ts";
 import { SharedChecks } from "./shared-checks.ts";
+import { toCacheEntry } from "./tags.ts";
 
 const cacheMemoryBytesDefault = 16 << 20;
+
+const nothingRead: EntryRead = { found: null, index: noIndex, writtenAt: noIndex };
 
 /** An ordinary failover takes less than `silentMs`. The probe outlasts the pauses of a quiet site. */
 const outageTiming: OutageTiming = { silentMs: 3000, probeMs: 3_600_000 };
@@ -86,7 +92,45 @@ export class EntryReads {
     });
   }
 
-  read(key: string, options: CallOptions, settings: ReadSettings = {}): Promise<EntryRead> {
+  /** Reads an entry, and finds out which of its tags have been invalidated. */
+  async read(key: string, options: CallOptions, settings?: ReadSettings): Promise<EntryRead> {
+    const { client } = this.#calls;
+    const replacedStores = this.#replacedStores;
+    const calledAt = options.timeoutMs === undefined ? 0 : client.now;
+    const read = await this.#readKey(key, options, settings);
+    const tagging = read.found?.tagging;
+    if (tagging === undefined) return read;
+    const prefix = cachePrefixOf(cacheNameOf(key)!);
+    const limits = limitsIn(options);
+    const left =
+      limits.timeoutMs === undefined
+        ? limits
+        : { ...limits, timeoutMs: Math.max(1, calledAt + limits.timeoutMs - client.now) };
+    const isValid = await Promise.all(
+      tagging.keys.map(async (tagKey) => {
+        const created =
+          this.copies?.createdOf(prefix, tagKey, read.index) ??
+          (await this.#readKey(prefix + tagKey, left)).found?.created;
+        return created !== undefined && isUninvalidated(tagging, created);
+      }),
+    );
+    // The revisions of two stores cannot be compared.
+    if (this.#replacedStores !== replacedStores) return nothingRead;
+    const invalidated = tagging.keys.filter((_, at) => !isValid[at]);
+    return invalidated.length === 0 ? read : { ...read, invalidated };
+  }
+
+  /** Returns true if no write has named any of these keys after the log index. */
+  async areUnwritten(
+    keys: readonly string[],
+    since: LogIndex,
+    options: CallOptions,
+  ): Promise<boolean> {
+    const reads = keys.map((key) => this.#readKey(key, options, { needsWrittenAt: true }));
+    return (await Promise.all(reads)).every(({ writtenAt }) => writtenAt <= since);
+  }
+
+  #readKey(key: string, options: CallOptions, settings: ReadSettings = {}): Promise<EntryRead> {
     if (this.outages.state === "outage") return this.outages.reject();
     // A read that shares a check also shares its deadline.
     const canShare =
@@ -123,18 +167,23 @@ export class EntryReads {
       if (reply.kind === "cache-checked") {
         const { found, writtenAt, window } = reply;
         const kept = pending?.kept ?? null;
-        const isKnown = kept !== null && found?.revision === kept.revision;
-        const value = isKnown ? new Uint8Array(kept.value) : null;
-        read = { found: value === null ? found : { ...found!, value }, index, writtenAt, window };
+        const entry =
+          kept !== null && found?.revision === kept.revision
+            ? { ...found, value: new Uint8Array(kept.value), tagging: kept.tagging }
+            : found && toCacheEntry(found);
+        read = { found: entry, index, writtenAt, window };
       } else if (reply.kind === "found" || reply.kind === "absent")
-        read = { found: reply.kind === "found" ? reply : null, index, writtenAt: index };
+        read = {
+          found: reply.kind === "found" ? toCacheEntry(reply) : null,
+          index,
+          writtenAt: index,
+        };
       else throw replyError(reply);
       if (clears.some(({ isAtomic }) => isAtomic !== true)) read = { ...read, found: null };
       if (!isVoid()) return read;
     } catch (error) {
       // The client's later writes have passed this read, and the value before them is gone.
-      if (hasCode(error, "revision-unavailable"))
-        return { found: null, index: noIndex, writtenAt: noIndex };
+      if (hasCode(error, "revision-unavailable")) return nothingRead;
       // A store of a lower level has replaced ours, and its refusal does not carry the store's ID.
       if (operation.kind !== "cache-check" || !hasCode(error, "level-too-low"))
         throw withStackOfCall(error);

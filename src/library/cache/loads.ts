@@ -6,6 +6,9 @@
  * shows that no write has named the key since the load's own read. The store makes the same
  * comparison before it accepts the loaded value (store/caches/write-log.ts).
  *
+ * A load's tags are known only when it ends. The calls that began after it then check that none of
+ * these tags has been invalidated since the load's read, and otherwise start again.
+ *
  * During an outage, no read can show that. A call then waits for the running load to end, and shares
  * the next one.
  *
@@ -13,6 +16,7 @@
  */
 
 import { addMs, type LogIndex, type Millis, noIndex, noRevision } from "../../base/ids.ts";
+import { tagKeysOf } from "../../operations/cache-tags.ts";
 import type { PutCondition } from "../../operations/command.ts";
 import type { KeyFilter } from "../../operations/key-filter.ts";
 import { addAbortListener, removeAbortListener } from "../abort.ts";
@@ -24,6 +28,7 @@ import { type JsonLimit, toJson } from "../json-value.ts";
 import { limitedWarnings } from "../warnings.ts";
 import type { EntryReads } from "./entry-reads.ts";
 import type { EntryRead } from "./local-copies.ts";
+import { noTags } from "./tags.ts";
 
 /** @internal One call of `getOrLoad`. */
 export type Lookup = {
@@ -32,7 +37,12 @@ export type Lookup = {
   readonly signal: AbortSignal | undefined;
   readonly timeoutMs: number | undefined;
   readonly load: () => unknown;
-  readonly write: (json: string, condition: PutCondition) => Promise<unknown>;
+  /** Returns the tags as binary strings. It is called when the load has ended. */
+  readonly tags: () => readonly string[];
+  readonly write: (
+    json: string,
+    fill: { readonly condition: PutCondition; readonly tags: readonly string[] },
+  ) => Promise<unknown>;
 };
 
 type ReadResult = EntryRead | "timed-out";
@@ -43,6 +53,7 @@ type Json = string | undefined;
 /** After this time, the calls that share a load start another, because it may never end. */
 const sharedMsMax = 30_000;
 const overdue = Symbol("overdue");
+const invalidated = Symbol("invalidated");
 
 type Load = {
   state: "running" | "ended";
@@ -52,6 +63,10 @@ type Load = {
   /** What the calls that share the load wait for. Null until the first of them arrives. */
   shared: Promise<Json | typeof overdue> | null;
   readonly json: Promise<Json>;
+  /** Empty while the load is running. */
+  tags: readonly string[];
+  /** The result for the calls that began after the load. Null until the first of them needs it. */
+  verified: Promise<Json | typeof invalidated> | null;
 };
 
 /** What the concurrent calls on one entry share. */
@@ -99,7 +114,7 @@ export class Loads {
     this.#groups.set(key, group);
     group.callCount += 1;
     // The loads that became overdue while this call waited for them. They can still end first.
-    const overdueLoads: Promise<Json>[] = [];
+    const overdueLoads: Promise<Json | typeof invalidated>[] = [];
     // Any other load of the group begins after this call.
     const earlier = group.latest;
     try {
@@ -107,7 +122,7 @@ export class Loads {
         const wasRunning = earlier?.state === "running";
         const read = await this.#read(group, lookup, wasRunning);
         const value =
-          read === "timed-out" || read.found === null
+          read === "timed-out" || read.found === null || read.invalidated !== undefined
             ? undefined
             : parseIfJson(read.text ?? decodeValue(read.found.value));
         if (value !== undefined || lookup.signal?.aborted === true) return value;
@@ -120,13 +135,19 @@ export class Loads {
           await this.#share(latest).catch(() => undefined);
           continue;
         }
+        const resultOf = (load: Load): Promise<Json | typeof invalidated> =>
+          load === earlier ? this.#verify(key, load, lookup) : load.json;
         const loaded =
-          isCurrent && isTimely ? this.#share(latest) : this.#start(group, lookup, read);
+          isCurrent && isTimely
+            ? this.#share(latest).then(async (end) => (end === overdue ? end : resultOf(latest)))
+            : this.#start(group, lookup, read);
         const json = await (overdueLoads.length === 0
           ? loaded
           : Promise.race([...overdueLoads, loaded]));
-        if (json !== overdue) return json === undefined ? undefined : JSON.parse(json);
-        overdueLoads.push(latest!.json);
+        if (json === overdue) overdueLoads.push(resultOf(latest!));
+        // Only the earlier load can have this result, and it is the first one that a call shares.
+        else if (json === invalidated) overdueLoads.shift();
+        else return json === undefined ? undefined : JSON.parse(json);
       }
     } finally {
       group.callCount -= 1;
@@ -200,13 +221,16 @@ export class Loads {
       index: read === "timed-out" ? noIndex : read.index,
       overdueAt: addMs(this.#calls.client.now, sharedMsMax),
       shared: null,
+      tags: noTags,
+      verified: null,
       json: loadJson(lookup)
         .then((json) => {
+          load.tags = lookup.tags();
           // A write would only add to an outage or a backlog, so it is skipped during either.
           const isReachable = read !== "timed-out" && this.#reads.outages.state !== "outage";
           const isStored = isReachable && !this.#calls.window.isFull;
           if (json !== undefined && isStored && !this.#isDiscarded(group))
-            this.#store(json, lookup, read);
+            this.#store(json, lookup, { read, tags: load.tags });
           return json;
         })
         .finally(() => {
@@ -234,20 +258,47 @@ export class Loads {
     return load.shared;
   }
 
-  #store(json: string, { cache, write }: Lookup, { found, index }: EntryRead): void {
+  /** Waits for a load that began before the call, and checks its tags. */
+  #verify(key: string, load: Load, { timeoutMs }: Lookup): Promise<Json | typeof invalidated> {
+    load.verified ??= load.json.then(async (json) => {
+      const tagKeys = tagKeysOf({ key, tags: load.tags });
+      const limits = timeoutMs === undefined ? {} : { timeoutMs };
+      // If the check fails, the next read reports the error.
+      const isValid = await this.#reads
+        .areUnwritten(tagKeys, load.index, limits)
+        .catch(() => false);
+      return isValid ? json : invalidated;
+    });
+    // A call that has found the load overdue may return without this result.
+    load.verified.catch(() => undefined);
+    return load.verified;
+  }
+
+  #store(
+    json: string,
+    { cache, write }: Lookup,
+    { read, tags }: { readonly read: EntryRead; readonly tags: readonly string[] },
+  ): void {
     const { state } = this.#reads.support;
     if (state === "unknown") return;
-    const condition: PutCondition =
-      state === "yes"
-        ? { kind: "revision", revision: found?.revision ?? noRevision, unwrittenSince: index }
-        : { kind: "always" };
-    write(json, condition).catch((error: Error) => {
+    const condition: PutCondition = state === "yes" ? fillConditionOf(read) : { kind: "always" };
+    write(json, { condition, tags }).catch((error: Error) => {
       if (this.#calls.closed.aborted) return;
       const text = `\`getOrLoad\` cannot store a value in the cache ${quote(cache)}`;
       this.#warn("cache-failing", `${text}: ${error.message}`);
     });
   }
 }
+
+/** @internal Returns the condition for storing a value that was loaded after this read. */
+export const fillConditionOf = ({
+  found,
+  index,
+}: Pick<EntryRead, "found" | "index">): PutCondition => ({
+  kind: "revision",
+  revision: found?.revision ?? noRevision,
+  unwrittenSince: index,
+});
 
 async function loadJson({ load }: Lookup): Promise<Json> {
   const value = await load();

@@ -8,22 +8,34 @@
  *     closed ──▶ requested ──▶ open ──▶ requested …
  *        ▲───────────┘ the check has failed, or was answered without a window
  *
+ * Tag keys are kept like entries. An entry with tags is a hit only while they are all kept.
+ *
  * The leader does not wait for a client's own window before it answers that client's writes and
  * reads of single keys. The client must therefore report them here before it acts on their results.
  */
 
 import { assert } from "../../base/assert.ts";
 import { ownString } from "../../base/bytes.ts";
-import { addMs, distantPast, type LogIndex, type Millis, noIndex } from "../../base/ids.ts";
+import {
+  addMs,
+  distantPast,
+  type LogIndex,
+  type Millis,
+  noIndex,
+  type Revision,
+} from "../../base/ids.ts";
 import { LinkedList } from "../../base/linked-list.ts";
 import { type GrantedWindow, windowTiming } from "../../operations/cache-check.ts";
 import { cacheNameOf, cachePrefixOf } from "../../operations/cache-keys.ts";
-import type { StoredValue } from "../../operations/command.ts";
+import { isUninvalidated } from "../../operations/cache-tags.ts";
 import type { KeyFilter } from "../../operations/key-filter.ts";
 import { decodeValue } from "../entry.ts";
+import type { CacheEntry, Tagging } from "./tags.ts";
 
 /** The heap that a kept entry needs besides its key and value. */
 const entryOverheadBytes = 750;
+/** The heap that an entry's list of tags needs, and each tag in it besides its text. */
+const tagOverheadBytes = { list: 120, tag: 48 } as const;
 /** The heap that a cache with kept entries needs besides its prefix, mostly for its map of slots. */
 const copyOverheadBytes = 400;
 /**
@@ -61,7 +73,7 @@ type Copy = {
 };
 
 /** @internal An entry in memory. Its value is decoded at the first hit. */
-export type Kept = { readonly stored: StoredValue; text: string | null };
+export type Kept = { readonly stored: CacheEntry; text: string | null };
 
 /** @internal */
 export type Hit = Kept & { readonly text: string };
@@ -84,7 +96,7 @@ type Slot = {
 export type PendingRead = {
   readonly slot: Slot;
   /** The entry that was kept when the read began. */
-  readonly kept: StoredValue | null;
+  readonly kept: CacheEntry | null;
   /** Set if the read asks for a window. */
   readonly request: Requested | null;
   readonly since: LogIndex | undefined;
@@ -92,7 +104,7 @@ export type PendingRead = {
 
 /** @internal What a read has found out about an entry. The caller owns the value. */
 export type EntryRead = {
-  readonly found: StoredValue | null;
+  readonly found: CacheEntry | null;
   /** The decoded value, if it comes from memory. */
   readonly text?: string;
   /** The log index at which the entry was read. */
@@ -100,6 +112,8 @@ export type EntryRead = {
   /** No write has named the key between this index and `index`. */
   readonly writtenAt: LogIndex;
   readonly window?: GrantedWindow | undefined;
+  /** The keys of the entry's invalidated tags within the cache. Omitted if it has none. */
+  readonly invalidated?: readonly string[];
 };
 
 type Clocks = {
@@ -123,12 +137,21 @@ function bytesOfText(text: string, value: Uint8Array): number {
 /** Node.js keeps two bytes for each character if the caller cut the key from a text that needs them. */
 const bytesOfKey = (key: string): number => 2 * key.length;
 
-function bytesOf({ keyInCache }: Slot, { stored: { value }, text }: Kept): number {
+function bytesOfTags({ keys }: Tagging): number {
+  let bytes: number = tagOverheadBytes.list;
+  for (const key of keys) bytes += tagOverheadBytes.tag + bytesOfKey(key);
+  return bytes;
+}
+
+function bytesOf({ keyInCache }: Slot, { stored: { value, tagging }, text }: Kept): number {
   const textBytes = text === null ? 0 : bytesOfText(text, value);
-  return entryOverheadBytes + bytesOfKey(keyInCache) + value.length + textBytes;
+  const tagBytes = tagging === undefined ? 0 : bytesOfTags(tagging);
+  return entryOverheadBytes + bytesOfKey(keyInCache) + value.length + textBytes + tagBytes;
 }
 
 const keyOf = ({ copy, keyInCache }: Slot): string => copy.prefix + keyInCache;
+
+const currentIndexOf = ({ index, copy }: Slot): LogIndex => Math.max(index, copy.index) as LogIndex;
 
 const bytesOfCopy = ({ prefix }: Copy): number => copyOverheadBytes + bytesOfKey(prefix);
 
@@ -158,8 +181,9 @@ export class LocalCopies {
     const now = this.#clocks.now();
     if (window.state !== "open" || this.#hasEnded(window, now)) return null;
     const { kept } = slot;
-    const { expiresAt } = kept.stored;
+    const { expiresAt, tagging } = kept.stored;
     if (expiresAt !== undefined && expiresAt <= window.expiryMax) return null;
+    if (tagging !== undefined && !this.#useTagKeys(slot.copy, tagging)) return null;
     this.#hitsAtInstant = now === this.#lastHitAt ? this.#hitsAtInstant + 1 : 1;
     this.#lastHitAt = now;
     if (this.#hitsAtInstant > hitsPerInstantMax) {
@@ -169,9 +193,47 @@ export class LocalCopies {
     return this.#use(slot, kept);
   }
 
-  #use(slot: Slot, kept: Kept): Hit {
+  /**
+   * Returns true if the kept tag keys show that an entry is valid. Their expiry times are ignored,
+   * because a tag key outlives its entries, and no check reports that its TTL was extended.
+   */
+  #useTagKeys({ slots }: Copy, tagging: Tagging): boolean {
+    for (const key of tagging.keys) {
+      const slot = slots.get(key);
+      if (slot === undefined || slot.kept === null) return false;
+      if (!isUninvalidated(tagging, slot.kept.stored.created)) return false;
+      this.#markUsed(slot);
+    }
+    return true;
+  }
+
+  /**
+   * Returns the revision that created a tag key, if the kept key is known to be current at `index`
+   * or a window is open.
+   */
+  createdOf(prefix: string, keyInCache: string, index: LogIndex): Revision | undefined {
+    const slot = this.#copies.get(prefix)?.slots.get(keyInCache);
+    if (slot === undefined || slot.kept === null) return undefined;
+    const { window } = slot.copy;
+    const isOpen = window.state === "open" && !this.#hasEnded(window, this.#clocks.now());
+    if (!isOpen && currentIndexOf(slot) < index) return undefined;
+    this.#markUsed(slot);
+    return slot.kept.stored.created;
+  }
+
+  /** Returns the log index at which a kept entry is known to have been current, or 0. */
+  indexOf(key: string): LogIndex {
+    const slot = this.#slotOf(key);
+    return slot === undefined || slot.kept === null ? noIndex : currentIndexOf(slot);
+  }
+
+  #markUsed(slot: Slot): void {
     this.#byUse.remove(slot);
     this.#byUse.append(slot);
+  }
+
+  #use(slot: Slot, kept: Kept): Hit {
+    this.#markUsed(slot);
     if (kept.text === null) this.#decode(slot, kept);
     return kept as Hit;
   }
@@ -267,7 +329,7 @@ export class LocalCopies {
   }
 
   /** Replaces what the slot keeps, and evicts other entries if the copies no longer fit. */
-  #keep(slot: Slot, found: StoredValue | null, index: LogIndex): void {
+  #keep(slot: Slot, found: CacheEntry | null, index: LogIndex): void {
     const { kept, copy } = slot;
     slot.index = index;
     slot.kept = null;

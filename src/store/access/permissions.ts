@@ -14,6 +14,7 @@
  */
 
 import { unreachable } from "../../base/assert.ts";
+import { tagKeysOf } from "../../operations/cache-tags.ts";
 import { type Compare, type LeaseId, noLease, type Operation } from "../../operations/command.ts";
 import type { Denial } from "../../operations/denial.ts";
 import { keysDenial } from "../../operations/denial.ts";
@@ -84,6 +85,11 @@ export function authorize(check: Check, operation: Operation): Denial | null {
         (expiry?.kind === "lease" ? checkLease(check, expiry.lease) : null)
       );
     }
+    case "tagged-put":
+      return (
+        authorize(check, { ...operation, kind: "put" }) ??
+        findDenial(tagKeysOf(operation), (key) => checkKeys(actor, "write", keyInterval(key)))
+      );
     case "cas":
     case "incr":
       return checkBoth(actor, keyInterval(operation.key));

@@ -16,6 +16,14 @@ export class CacheIndex {
   /** Called for each entry that is replaced or deleted. It must not modify the store. */
   onRemoved: ((key: string) => void) | null = null;
 
+  /** Runs writes that `onRemoved` is not told about. */
+  withoutReports(write: () => void): void {
+    const { onRemoved } = this;
+    this.onRemoved = null;
+    write();
+    this.onRemoved = onRemoved;
+  }
+
   /** Adds (`by` is 1) or removes (`by` is -1) an entry. */
   count(
     {

@@ -110,6 +110,7 @@ export function keysRevealedBy(operation: Operation): Keys {
       return targetsOf(operation);
     // The reply to a put depends on its key only if the put has a condition.
     case "put":
+    case "tagged-put":
       return keysReadBy(operation);
     case "schedule":
       if (operation.coalesce !== undefined) return keysOfQueue(operation.prefix);

@@ -47,7 +47,7 @@ export class WriteLog {
   /** Records an operation that the store is about to run, whatever its outcome will be. */
   addOperation(operation: Operation, index: LogIndex): void {
     const isFill =
-      operation.kind === "put" &&
+      (operation.kind === "put" || operation.kind === "tagged-put") &&
       operation.condition.kind === "revision" &&
       operation.condition.unwrittenSince !== undefined;
     if (operation.kind === "restore-begin")

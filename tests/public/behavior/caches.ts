@@ -17,6 +17,22 @@ test("a cache's entries are shared by all clients, and can be deleted and cleare
   expect(await pages.get("ü")).toBeNull();
 });
 
+test("an invalidation removes a tag's entries on every client, and refuses older loads", async (t) => {
+  t.newFeature("caches have tags");
+  const [pages, other] = [t.boat.cache("pages"), t.other.cache("pages")];
+  await pages.put("a", "1", { tags: ["sale"] });
+  await pages.put("b", "2", { tags: ["news"] });
+  const read = () => Promise.all(["a", "b", "c"].map(async (k) => (await pages.get(k))?.text()));
+  for (let count = 0; count < 3; count++) expect(await read()).toEqual(["1", "2", undefined]);
+  const tags = [];
+  const load = async () => {
+    await other.invalidate("sale");
+    return tags.push("sale");
+  };
+  expect(await pages.getOrLoad("c", load, { ...minute, tags })).toBe(1);
+  expect(await read()).toEqual([undefined, "2", undefined]);
+});
+
 test("`clear` leaves other caches alone, even if their names start with its own", async (t) => {
   const caches = ["a", "a/b", "ab"].map((name) => t.boat.cache(name));
   for (const cache of caches) await cache.put("k", "v");

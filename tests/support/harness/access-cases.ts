@@ -129,6 +129,15 @@ const permitted = {
     return { topic, prefix: "queue/a/q/:", group: "", after: "", limit: 10, ...id };
   }),
   "cache-check": [{ key: "a/1", known: 0 }],
+  "tagged-put": [
+    {
+      key: "~boat-cache/a/pages/:1",
+      value: Uint8Array.of(1),
+      condition: { kind: "always" },
+      expiry: null,
+      tags: ["sale"],
+    },
+  ],
   publish: [
     { key: "~boat-channel/a/news/", count: 2, value: Uint8Array.of(1, 0, 0, 0, 7, 8) },
     { key: "~boat-channel/a/news/", count: 1, value: Uint8Array.of(7), keepMs: 60_000 },

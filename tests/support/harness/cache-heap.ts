@@ -12,6 +12,7 @@ type Shape = {
   readonly key?: (at: number) => string;
   readonly value?: string | Uint8Array;
   readonly ttlMs?: number;
+  readonly tags?: (at: number) => readonly string[];
 };
 
 const long = (at: number): string => `${at}`.padEnd(900, "k");
@@ -34,6 +35,9 @@ const shapes: Readonly<Record<string, Shape>> = {
   "Latin-1 text": { count: 200, value: "é".repeat(5000) },
   "Chinese text": { count: 200, value: "中".repeat(3333) },
   "bytes that are not UTF-8": { count: 200, value: new Uint8Array(10_000).fill(0xff) },
+  "one tag": { count: 2500, ttlMs: 3_600_000, tags: () => ["a"] },
+  "many tags": { count: 300, tags: (at) => Array.from("abcdefghij", (letter) => letter + at) },
+  "long tags": { count: 600, tags: (at) => [long(at)] },
   "large values": { count: 20, value: "中".repeat(40_000) },
 };
 
@@ -50,7 +54,7 @@ async function measureHeap(): Promise<number> {
 }
 
 async function measureShare(shape: Shape): Promise<number> {
-  const { count, cache = () => "c", key = String, value = "v", ttlMs } = shape;
+  const { count, cache = () => "c", key = String, value = "v", ttlMs, tags = () => [] } = shape;
   const cluster = await testCluster({ nodes: 1 });
   const boat = await cluster.connect({ cacheMemoryBytes });
   const inBatches = async (call: (at: number) => Promise<unknown>): Promise<void> => {
@@ -58,7 +62,7 @@ async function measureShare(shape: Shape): Promise<number> {
     for (let from = 0; from < count; from += size)
       await Promise.all(Array.from({ length: size }, (_, at) => call(from + at)));
   };
-  await inBatches((at) => boat.cache(cache(at)).put(key(at), value, { ttlMs }));
+  await inBatches((at) => boat.cache(cache(at)).put(key(at), value, { ttlMs, tags: tags(at) }));
   // The first read keeps the entry, the second opens a window, and a hit decodes the value.
   await inBatches(async (at) => {
     for (let read = 0; read < 3; read++) await boat.cache(cache(at)).get(key(at));

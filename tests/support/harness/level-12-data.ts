@@ -1,6 +1,6 @@
 /**
  * Extends the sample data in application-data.ts with what level 12 changes: within a named key's
- * quota, window counters outlast a cache and the data of jobs.
+ * quota, window counters outlast a cache and the data of jobs. A cache entry has a tag.
  */
 import { expect } from "bun:test";
 import type { Boat } from "../../../src/index.ts";
@@ -21,7 +21,7 @@ export async function keepWindowsAtQuota(named: Boat, name: string): Promise<voi
   }
   await worker.stop();
   expect(await cache.put("large", "x".repeat(115_000))).toBe(false);
-  expect(await cache.put("small", "x".repeat(85_000))).toBe(true);
+  expect(await cache.put("small", "x".repeat(85_000), { tags: ["tag"] })).toBe(true);
   expect((await queue.get("a"))!.data).toBeUndefined();
   for (const key of windows) expect(await named.delete(key)).toBeTruthy();
   await cache.clear();

@@ -137,6 +137,7 @@ const calls = {
   "Cache#get(2)": [(o) => cache.get("k", o)],
   "Cache#put(3)": [(o) => cache.put("k", "1", o)],
   "Cache#delete(2)": [(o) => cache.delete("k", o)],
+  "Cache#invalidate(2)": [(o) => cache.invalidate("tag", o)],
   "Cache#clear(1)": [(o) => cache.clear(o)],
   "SnoozeError(1)": [(o) => void new SnoozeError(o), { delayMs: 1 }],
   "Queue#add(2)": [(o) => queue.add(1, o), {}, "add"],
@@ -306,6 +307,7 @@ const positionalCalls = Object.fromEntries([
     get: ["k"],
     put: ["k", "1"],
     delete: ["k"],
+    invalidate: ["tag"],
   }),
   ...methodsOf("Queue", on(queue), {
     add: [1],

@@ -49,6 +49,8 @@ const queueWrites: Record<string, (queue: Queue) => Promise<unknown>> = {
 const cacheWrites: Record<string, (cache: Cache) => Promise<unknown>> = {
   put: (cache) => cache.put("key", 1),
   delete: (cache) => cache.delete("key"),
+  "put with tags": (cache) => cache.put("key", 1, { tags: ["tag"] }),
+  invalidate: (cache) => cache.invalidate("tag"),
   clear: (cache) => cache.clear(),
 };
 
@@ -73,7 +75,7 @@ export const kinds = [
     type: Cache,
     writes: cacheWrites,
     open: (boat) => boat.cache("c"),
-    others: "get getOrLoad clearPrefix entries",
+    others: "get getOrLoad lookUp clearPrefix entries",
   },
 ];
 

@@ -5,6 +5,7 @@ import { featureLevel, logIndex, millis, revision, term } from "../../../src/bas
 import { type Random, seededRandom } from "../../../src/base/random.ts";
 import { cacheLevel, latestLevel } from "../../../src/machine/feature-level.ts";
 import type { SectionBlock } from "../../../src/machine/state-machine.ts";
+import { decodeTagHeader, tagKeysOf } from "../../../src/operations/cache-tags.ts";
 import {
   type Operation,
   putOperation,
@@ -149,6 +150,35 @@ class Run {
     this.#send(putOperation("tenant/filler", new Uint8Array(fillerBytes)), name);
   }
 
+  /** Returns whether each stored entry with tags is valid, by its key and its revision. */
+  #validityOfEntries(): Map<string, boolean> {
+    const { keys } = this.#busy.store;
+    const validity = new Map<string, boolean>();
+    for (const key of keys.keysFrom("")) {
+      const header = decodeTagHeader(keys.peek(key)!.value);
+      if (header === null) continue;
+      const isValid = tagKeysOf({ key, tags: header.tags }).every(
+        (tagKey) => (keys.peek(tagKey)?.created ?? Infinity) <= header.revision,
+      );
+      validity.set(`${key} ${header.revision}`, isValid);
+    }
+    return validity;
+  }
+
+  /** Like `step`, but checks that only an invalidation ends an entry's validity, and for good. */
+  stepWithTags(): void {
+    while (this.model.level < latestLevel) this.#raise(this.model.level + 1);
+    const before = this.#validityOfEntries();
+    const request = this.#random.below(2) === 0 ? this.#requests.drawWithTags() : null;
+    if (request === null) this.step();
+    else this.#send(request.operation, request.onBehalfOf);
+    const canInvalidate = request?.operation.kind === "delete";
+    for (const [entry, isValid] of this.#validityOfEntries()) {
+      const wasValid = before.get(entry) ?? true;
+      if (!wasValid || !canInvalidate) expect([entry, isValid]).toEqual([entry, wasValid]);
+    }
+  }
+
   step(): void {
     const drawn = this.#random.below(60);
     if (drawn === 0) this.#changeQuota();
@@ -203,6 +233,14 @@ test("a store with caches and completed jobs follows the model through snapshots
   for (let seed = 1; seed <= sweep({ sample: 10, whole: 150 }); seed++) {
     const run = new Run(seed);
     for (let step = 0; step < 200; step++) run.step();
+    expect(run.finish()).toBe(0);
+  }
+});
+
+test("eviction and expiry neither revive an invalidated entry nor invalidate one that is stored", () => {
+  for (let seed = 1; seed <= sweep({ sample: 8, whole: 100 }); seed++) {
+    const run = new Run(seed);
+    for (let step = 0; step < 200; step++) run.stepWithTags();
     expect(run.finish()).toBe(0);
   }
 });

@@ -14,7 +14,7 @@ const operations = await fc.sample(anyOperation, { numRuns: 2000, seed: 1 });
 const generatedElsewhere = [
   ...["schedule", "take", "admit", "sweep", "queue-query", "sizes", "time", "abort"],
   ...["access", "access-read", "identity", "restore-begin", "restore-end", "keep-history"],
-  ...["cache-check", "publish"],
+  ...["cache-check", "publish", "tagged-put"],
 ];
 
 test("arbitrary.ts generates every kind of operation", () => {
@@ -23,7 +23,7 @@ test("arbitrary.ts generates every kind of operation", () => {
 });
 
 /** These kinds have a case in every place that the test below lists, or only read. */
-const withSeveralTargets = ["txn", "schedule", "queue-query"];
+const withSeveralTargets = ["txn", "schedule", "queue-query", "tagged-put"];
 
 test("an operation has its one target in `key` or in a range, unless it has its own cases", () => {
   const root = `${import.meta.dir}/../../../src`;
@@ -48,5 +48,5 @@ test("a write that carries a value stores that value or keeps the old one", () =
     (operation) => "key" in operation && "value" in operation,
   );
   const kinds = [...new Set(withValue.map(({ kind }) => kind))].sort();
-  expect(kinds, advice).toEqual(["cas", "publish", "put", "update"]);
+  expect(kinds, advice).toEqual(["cas", "publish", "put", "tagged-put", "update"]);
 });

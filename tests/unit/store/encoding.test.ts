@@ -429,3 +429,23 @@ for (const [description, fields] of malformedReplies) {
     expect(replySchema.decode(packValue(fields))).toBeNull();
   });
 }
+
+test.each(
+  [
+    ["a cache entry with tags", "~boat-cache/c/:k", ["a", "b"], true],
+    ["no tags", "~boat-cache/c/:k", [], false],
+    ["a repeated tag", "~boat-cache/c/:k", ["a", "a"], false],
+    ["a key outside all caches", "k", ["a"], false],
+    ["a tag key", "~boat-cache/c/:\xffa", ["a"], false],
+    ["tag keys that are too large", `~boat-cache/${"c".repeat(1 << 20)}/:k`, ["a", "b"], false],
+  ].map(([name, key, tags, isValid]) => ({ name, key, tags, isValid })),
+)("a tagged put of $name can be decoded: $isValid", ({ key, tags, isValid }) => {
+  const command = [
+    1,
+    2,
+    1,
+    1,
+    [130, Buffer.from(key, "latin1"), empty, [0], null, tags.map((tag) => Buffer.from(tag))],
+  ];
+  expect(decodeCommand(packValue(command)) !== null).toBe(isValid);
+});

@@ -284,6 +284,7 @@ function effectOf(
       if (reply.kind !== "identity") return null;
       return { lines: [formatIdentity(reply.identity)], data: identityJson(reply.identity) };
     case "cache-check":
+    case "tagged-put":
     case "publish":
     case "restore-begin":
     case "restore-end":

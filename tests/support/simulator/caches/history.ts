@@ -11,8 +11,8 @@ export type Span = { readonly client: string; readonly began: number };
 
 type Ended = Span & { readonly ended: number; readonly key: string };
 
-/** `value` is null for a delete. */
-type Write = Ended & { readonly value: string | null };
+/** `value` is null for a delete. An invalidation has a `tag`, and deletes only the values with it. */
+type Write = Ended & { readonly value: string | null; readonly tag?: string };
 
 export type Seen = {
   /** Null for a miss. */
@@ -32,6 +32,8 @@ export class CacheHistory {
   readonly #loads = new Map<string, number>();
   /** When the store was replaced by one whose revisions start again. */
   readonly #reinstalls: number[] = [];
+  /** The tags of each value that has any. */
+  readonly tags = new Map<string, readonly string[]>();
   #count = 0;
 
   get readCount(): number {
@@ -57,6 +59,12 @@ export class CacheHistory {
   onWritten(span: Span, keys: readonly string[], value: string | null): void {
     const ended = ++this.#count;
     for (const key of keys) this.#writes.push({ ...span, ended, key, value });
+  }
+
+  /** Records an invalidation that has resolved. `keys` are all keys of its cache. */
+  onInvalidated(span: Span, keys: readonly string[], tag: string): void {
+    const ended = ++this.#count;
+    for (const key of keys) this.#writes.push({ ...span, ended, key, value: null, tag });
   }
 
   onRead(span: Span, key: string, seen: Seen): void {
@@ -93,7 +101,10 @@ export class CacheHistory {
     const put = calls.writes.find((write) => write.value === value);
     const storedBy = Math.min(stored?.ended ?? Infinity, put?.ended ?? Infinity);
     const madeBy = Math.min(storedBy, this.#loads.get(value) ?? Infinity);
-    const laterWrites = calls.writes.filter(({ began }) => began > madeBy);
+    const tags = this.tags.get(value) ?? [];
+    const laterWrites = calls.writes.filter(
+      ({ began, tag }) => began > madeBy && (tag === undefined || tags.includes(tag)),
+    );
     const isSameStore = (read: Read): boolean =>
       !this.#reinstalls.some(
         (at) => at > Math.min(read.began, storedBy) && at < Math.max(read.ended, storedBy),

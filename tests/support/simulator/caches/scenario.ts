@@ -10,6 +10,7 @@ import { revision as toRevision } from "../../../../src/base/ids.ts";
 import { between, type Random, seededRandom } from "../../../../src/base/random.ts";
 import { BoatError } from "../../../../src/library/errors.ts";
 import { cachePrefixOf } from "../../../../src/operations/cache-keys.ts";
+import { decodeTagHeader } from "../../../../src/operations/cache-tags.ts";
 import { getOperation, type Operation, putOperation } from "../../../../src/operations/command.ts";
 import { storeIdRange } from "../../../../src/operations/identity.ts";
 import type { SimClient } from "../../../../src/simulator/client.ts";
@@ -30,6 +31,7 @@ type Fault = (typeof faultKinds)[number];
 /** The fastest clock gains a little less on the slowest than `windowTiming` allows. */
 const clockRates = [0.955, 0.955, 1, 1.045, 1.045];
 const cacheNames = ["a", "b"];
+const tagNames = ["x", "y"];
 const writesPerInstance = 12;
 const waitMs = 60_000;
 const rowPrefix = "row/";
@@ -48,12 +50,16 @@ export function drawCachePlan(seed: number) {
     faults: faultKinds.filter(() => random.below(4) < faultChance) as readonly Fault[],
     /** Whether transactions change an entry together with a row, which other calls observe. */
     hasRows: random.below(2) === 0,
+    /** Whether most values have tags, and half of the writes invalidate one. */
+    hasTags: random.below(2) === 0,
   };
 }
 
 export type CachePlan = ReturnType<typeof drawCachePlan>;
 
 export const checkCaches = (seed: number): void => new CacheScenario(drawCachePlan(seed)).run();
+
+const hasTags = (value: Uint8Array): boolean => decodeTagHeader(value) !== null;
 
 /** `stored` is the entry's key in the store. */
 type Key = { readonly cache: string; readonly key: string; readonly stored: string };
@@ -185,9 +191,10 @@ export class CacheScenario {
         await instance.sleep(this.#upTo(20));
         const key = pick(random, this.#keys);
         const hasRow = this.#plan.hasRows && random.below(3) === 0;
-        const written = this.#tolerate(
-          hasRow ? this.#writeWithRow(instance, key) : this.#write(instance, key),
-        );
+        const isInvalidation = this.#plan.hasTags && random.below(2) === 0;
+        const write = () =>
+          hasRow ? this.#writeWithRow(instance, key) : this.#write(instance, key);
+        const written = this.#tolerate(isInvalidation ? this.#invalidate(instance, key) : write());
         if (random.below(3) === 0) await this.#tolerate(this.#read(instance, key));
         await written;
         this.#readEverywhere(key);
@@ -236,6 +243,21 @@ export class CacheScenario {
     this.#onRowSeen(row);
   }
 
+  #drawTags(value: string): readonly string[] {
+    if (!this.#plan.hasTags) return [];
+    const tags = tagNames.filter(() => this.#random.below(3) > 0);
+    this.history.tags.set(value, tags);
+    return tags;
+  }
+
+  async #invalidate(instance: Instance, { cache }: Key): Promise<void> {
+    const tag = pick(this.#random, tagNames);
+    const span = this.history.begin(instance.name);
+    this.#ownWrites.get(instance)!.count += 1;
+    await instance.boat.cache(cache).invalidate(tag, this.#limits(instance));
+    this.history.onInvalidated(span, this.#storedKeysOf(cache), tag);
+  }
+
   /** Calls can fail during faults. Any other exception is a bug. */
   async #tolerate(call: Promise<unknown>): Promise<void> {
     await call.catch((error: unknown) => error instanceof BoatError || this.#errors.push(error));
@@ -252,12 +274,14 @@ export class CacheScenario {
   async #read(instance: Instance, key: Key): Promise<void> {
     if (this.#random.below(3) > 0) return await this.#get(instance, key);
     const span = this.history.begin(instance.name);
+    const tags: string[] = [];
     const load = async (): Promise<number> => {
       const value = this.history.beginLoad();
       await instance.sleep(this.#upTo(pick(this.#random, [1, 40])));
+      tags.push(...this.#drawTags(value));
       return Number(value);
     };
-    const options = { ttlMs: pick(this.#random, [100, 60_000]), ...this.#limits(instance) };
+    const options = { ttlMs: pick(this.#random, [100, 60_000]), tags, ...this.#limits(instance) };
     const value = await instance.boat.cache(key.cache).getOrLoad(key.key, load, options);
     this.history.onRead(span, key.stored, { value: `${value}` });
   }
@@ -306,7 +330,7 @@ export class CacheScenario {
     const span = this.history.begin(instance.name);
     const expiry = this.#random.below(3) === 0 ? { ttlMs: 100 } : {};
     const writes = {
-      put: () => cache.put(key, value, { ...expiry, ...limits }),
+      put: () => cache.put(key, value, { ...expiry, tags: this.#drawTags(value), ...limits }),
       txn: () => boat.txn({ do: [{ put: stored, value }] }, limits),
       // The small store refuses this value, and deletes the old one.
       unfit: () => cache.put(key, value.padEnd(1000), limits),
@@ -339,7 +363,9 @@ export class CacheScenario {
     const name = cacheNames[0]!;
     const span = this.history.begin(instance.name);
     for await (const change of instance.boat.cache(name).entries().watch({ atLeader: true })) {
-      const key = this.#keys.find((one) => one.cache === name && one.key === change.key)!;
+      const key = this.#keys.find((one) => one.cache === name && one.key === change.key);
+      // A watch also reports the tag keys, and shows the header of an entry with tags.
+      if (key === undefined || (change.type === "put" && hasTags(change.bytes))) continue;
       const value = change.type === "put" ? change.text() : null;
       this.history.onRead(span, key.stored, { value, revision: change.revision, isEvent: true });
       void this.#tolerate(this.#get(instance, key));
@@ -373,6 +399,7 @@ export class CacheScenario {
             operation.kind === "delete-range" ? this.#storedKeysOf(key.cache) : [key.stored];
           this.history.onWritten(span, keys, operation.kind === "put" ? value : null);
         } else if (reply.kind === "found") {
+          if (hasTags(reply.value)) return;
           const text = new TextDecoder().decode(reply.value);
           this.history.onRead(span, key.stored, { value: text, revision: reply.revision });
         } else this.history.onRead(span, key.stored, { value: null, revision: 0 });

@@ -83,6 +83,7 @@ function toRegisterOperations(request: RequestRecord): readonly RegisterOperatio
     case "sweep":
     case "queue-query":
     case "cache-check":
+    case "tagged-put":
     case "publish":
     case "history":
     case "incr":

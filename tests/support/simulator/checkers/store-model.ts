@@ -23,6 +23,7 @@ import {
 } from "../../../../src/base/ids.ts";
 import { formatRequestId, type RequestId } from "../../../../src/client/request.ts";
 import type { Capacity } from "../../../../src/machine/quota.ts";
+import { encodeTaggedValue } from "../../../../src/operations/cache-tags.ts";
 import { realTimeMin } from "../../../../src/operations/clock-operations.ts";
 import type { StoreLimits } from "../../../../src/operations/command.ts";
 import {
@@ -80,7 +81,7 @@ function keysWrittenBy(operation: Operation): readonly (string | KeyRange)[] {
   if (operation.kind === "restore-begin")
     return [cachesPrefix].map((prefix) => ({ prefix, from: "", to: "" }));
   if (operation.kind === "delete-range") return [operation];
-  const isFill = operation.kind === "put" && "unwrittenSince" in operation.condition;
+  const isFill = "condition" in operation && "unwrittenSince" in operation.condition;
   return "key" in operation && operation.kind !== "get" && !isFill ? [operation.key] : [];
 }
 
@@ -1098,6 +1099,7 @@ export class StoreModel {
     assert(!isTimedStep(operation), "timed steps have a simulation of their own");
     assert(operation.kind !== "sweep", "queues have a simulation of their own");
     if (operation.kind === "publish") return this.#publish(at, operation);
+    if (operation.kind === "tagged-put") return this.#putWithTags(at, operation);
     const { key } = operation;
     const held = this.#valueAt(key, index);
     const revision = held?.revision ?? noRevision;
@@ -1179,6 +1181,48 @@ export class StoreModel {
       created === null ? named : this.leases.grant({ id: 0, origin: "put", ...created }, at);
     this.#change(index, key, { value, lease });
     return { kind: "written", revision: next, lease };
+  }
+
+  #putWithTags(at: CommitPoint, put: Extract<Operation, { kind: "tagged-put" }>): Reply {
+    assert(this.level >= 12, "entries have tags only at level 12");
+    const { index } = at;
+    const { key, condition, tags } = put;
+    const tagKeys = tags.map((tag) => `${key.slice(0, key.indexOf("/:"))}/:\xff${tag}`);
+    const held = this.#valueAt(key, index)?.revision ?? noRevision;
+    if (condition.kind === "revision") {
+      const since = condition.unwrittenSince ?? Infinity;
+      const isOutdated = [key, ...tagKeys].some((one) => this.#writtenAt(one, index) > since);
+      if (isOutdated || condition.revision !== held)
+        return { kind: "condition-failed", revision: held };
+    }
+    const revision = toRevision(this.revision + 1);
+    const value = encodeTaggedValue({ revision, tags }, put.value);
+    const created = this.leases.describeNew(key, put.expiry, { ...at, level: this.level });
+    const expiry: Omit<ModelWrite, "value"> =
+      created === null
+        ? { lease: 0 }
+        : { lease: unopenedLease, ...this.leases.expiryOfNew(created, index) };
+    const writes = new Map<string, ModelWrite>([[key, { value, ...expiry }]]);
+    for (const tagKey of tagKeys) {
+      const own = this.#valueAt(tagKey, index);
+      const keepsOwn =
+        own !== null && (own.expiresAt ?? Infinity) >= (expiry.expiresAt ?? Infinity);
+      const kept = keepsOwn ? { lease: own.lease, expiresAt: own.expiresAt } : expiry;
+      writes.set(tagKey, { value: new Uint8Array(), ...kept });
+    }
+    const [full] = this.#unfitEntries(writes).values();
+    if (full !== undefined) {
+      if (held !== noRevision) this.#change(index, key, null);
+      return full;
+    }
+    const lease =
+      created === null ? 0 : this.leases.grant({ id: 0, origin: "put", ...created }, at);
+    for (const [one, write] of writes)
+      this.#change(index, one, {
+        ...write,
+        lease: write.lease === unopenedLease ? lease : write.lease,
+      });
+    return { kind: "written", revision, lease };
   }
 
   #publish(at: CommitPoint, publication: Publication): Reply {

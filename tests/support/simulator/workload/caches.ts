@@ -7,12 +7,14 @@ import { encodeUtf8 } from "../../../../src/base/bytes.ts";
 import { type LogIndex, revision as toRevision } from "../../../../src/base/ids.ts";
 import type { Random } from "../../../../src/base/random.ts";
 import { cachePrefixOf, cachesPrefix } from "../../../../src/operations/cache-keys.ts";
+import { tagKeyInCache } from "../../../../src/operations/cache-tags.ts";
 import { channelKeyOf } from "../../../../src/operations/channel-keys.ts";
 import {
   getOperation,
   type KeyExpiry,
   listAllKeys,
   type Operation,
+  type PutOperation,
   putOperation,
   type TxnOperation,
 } from "../../../../src/operations/command.ts";
@@ -24,6 +26,7 @@ import { drawCounterWrite } from "./counters.ts";
 
 export type CacheRequest = { readonly operation: Operation; readonly onBehalfOf?: string };
 
+const tagNames = ["x", "y", "z"];
 const keyName = "tenant";
 const tenantPrefix = "tenant/";
 const tenantCache = `${tenantPrefix}pages`;
@@ -67,6 +70,24 @@ export class CacheRequests {
     return isNamed
       ? { operation: this.#write([tenantCache], true), onBehalfOf: keyName }
       : { operation: this.#write(["a", "a/b", tenantCache], false) };
+  }
+
+  /** Returns a put or a fill with tags, or the invalidation of a tag. */
+  drawWithTags(): CacheRequest {
+    const random = this.#random;
+    const sender = random.below(3) === 0 ? { onBehalfOf: keyName } : {};
+    const cache = "onBehalfOf" in sender ? tenantCache : pick(random, ["a", tenantCache]);
+    const tags = [...new Set([pick(random, tagNames), pick(random, tagNames)])];
+    const drawn = random.below(6);
+    if (drawn === 0) {
+      const key = cachePrefixOf(cache) + tagKeyInCache(tags[0]!);
+      return { operation: { kind: "delete", key }, ...sender };
+    }
+    const fill = this.#fill(this.#entry([cache]));
+    const condition = drawn < 3 ? fill.condition : ({ kind: "always" } as const);
+    const ttlMs = pick(random, [0, 100, 400, 3000]);
+    const expiry = ttlMs === 0 ? null : ({ kind: "ttl", ttlMs } as const);
+    return { operation: { ...fill, kind: "tagged-put", condition, expiry, tags }, ...sender };
   }
 
   /** Writes the record of a completed job, or deletes it to leave space for others. */
@@ -131,7 +152,7 @@ export class CacheRequests {
   }
 
   /** Returns the put of a load that began a few log entries ago. */
-  #fill(key: string): Operation {
+  #fill(key: string): PutOperation {
     const version = this.#model.versionAt(key, Number.POSITIVE_INFINITY);
     const revision = version?.value == null ? toRevision(0) : version.revision;
     const unwrittenSince = Math.max(0, this.#model.lastIndex - this.#random.below(40)) as LogIndex;

@@ -14,10 +14,10 @@ const isSent = async () =>
   (await requestsOf(() => errorOf(cache().get("k", { timeoutMs: 100 })))).length > 0;
 
 async function beginOutage(): Promise<void> {
-  await cache().put("k", '"old"');
+  await cache().put("k", '"old"', { tags: ["tag"] });
   await cache().get("k");
   t.cluster.kill(1);
-  await errorOf(cache().get("k"));
+  await errorOf(cache().get("missing"));
 }
 
 test("after one timeout, `getOrLoad` loads, and `get` and `put` fail, without a request", async () => {
@@ -48,6 +48,7 @@ test("the adapters' caches fail at once too", async () => {
 test.each([
   ["delete", () => cache().delete("k")],
   ["clear", () => cache().clear()],
+  ["invalidation", () => cache().invalidate("tag")],
   ["put of a value that is too large", () => cache().put("k", "x".repeat(2 << 20))],
 ])("a %s still waits for the cluster", async (_, remove) => {
   await beginOutage();
@@ -76,6 +77,17 @@ test("a short timeout begins an outage only after three seconds, even in an idle
   expect(await isSent()).toBe(true);
   await t.cluster.advance(200);
   expect(await isSent()).toBe(false);
+});
+
+test("the three seconds count from the leader's last answer, even if a call has waited longer", async () => {
+  await cache().get("k");
+  t.boat.host().window.holdWrites();
+  const failed = errorOf(t.boat.put("row", "", { timeoutMs: 10_000 }));
+  await t.cluster.advance("9s");
+  await cache().get("k");
+  t.cluster.kill(1);
+  expect((await failed).name).toBe("TimeoutError");
+  expect(await isSent()).toBe(true);
 });
 
 test("a failover is no outage", async () => {
