@@ -38,6 +38,9 @@ type Write =
   | { readonly delete: string }
   | { readonly increment: string; readonly by: number; readonly ttlMs?: number };
 
+/** One read of the store. `key` is set if the read looks only for that key. */
+type Read = { readonly range: Range; readonly limit: number; readonly key?: string };
+
 /** @internal The context that a `transact` call provides to each of its attempts. */
 export type TxContext = {
   /**
@@ -130,7 +133,7 @@ export class Tx {
       checkedKey(key, { call: "tx.get", name: "key" });
       if (write !== undefined && !("increment" in write))
         return await this.#afterWrite(write, null);
-      const [first] = await this.#read(rangeOfKey(key), 1);
+      const [first] = await this.#read(readOfKey(key));
       const entry = first?.key === key ? first : null;
       this.reads.keys.set(key, entry?.revision ?? 0);
       if (this.#stepCount > 0) this.#checkComparisons("tx.get");
@@ -161,11 +164,12 @@ export class Tx {
     const written = new Map(
       [...this.#writes].filter(([key]) => isInRange(encoded, encodeKey(key))),
     );
-    let stored = await this.#read(range, limit + written.size);
+    let stored = await this.#read({ range, limit: limit + written.size });
     // If the limit cuts a read short, the range that we record ends at the last key returned.
     // However, a key that is not valid UTF-8 cannot be the end of a range. If the last key is such
     // a key, read the whole range instead.
-    if (stored.hasMore && isInexact(stored.at(-1)!)) stored = await this.#read(range, Infinity);
+    if (stored.hasMore && isInexact(stored.at(-1)!))
+      stored = await this.#read({ range, limit: Infinity });
     this.reads.addRange(range, stored);
     if (this.#stepCount > 0) this.#checkComparisons("tx.list");
     if (written.size === 0) return stored.slice(0, limit);
@@ -300,7 +304,7 @@ export class Tx {
     const key = keys.id + id;
     const { root } = this.#host;
     const { listed, job } = await this.#revision.atOneRevision(async () => {
-      const listed = await this.#readOnce(rangeOfKey(key), 1, root);
+      const listed = await this.#readOnce(readOfKey(key), root);
       const options = { ...this.#context.options(), at: listed.revision };
       return { listed, job: (await findJob(root, keys, id, options)).job };
     });
@@ -402,27 +406,28 @@ export class Tx {
     this.#bytes += bytes;
   }
 
-  #read(range: Range, limit: number): Promise<Listed> {
-    return this.#revision.atOneRevision(() => this.#readOnce(range, limit, this.#host.boat));
+  #read(read: Read): Promise<Listed> {
+    return this.#revision.atOneRevision(() => this.#readOnce(read, this.#host.boat));
   }
 
-  async #readOnce(range: Range, limit: number, calls: PublicCalls): Promise<Listed> {
+  async #readOnce({ range, limit, key }: Read, calls: PublicCalls): Promise<Listed> {
     if (this.#pending.isCrowded) await null;
     if (this.#pending.refusal !== null) return this.#pending.refusal;
     const { expiredReads, options } = this.#context;
     let isFirst = false;
     const entries = await this.#revision.send((at) => {
       isFirst = at === 0;
-      return (
-        this.#pending.refusal ??
-        calls.within({ followsWrites: "to-range" }).list(range, { ...options(), limit, at })
-      );
+      if (this.#pending.refusal !== null) return this.#pending.refusal;
+      // A `get` is cheaper, but the first read must be a `list`, which reports its revision.
+      if (key !== undefined && !isFirst)
+        return calls.get(key, { at, ...options() }).then((entry) => asListed(entry, at));
+      return calls.within({ followsWrites: "to-range" }).list(range, { ...options(), limit, at });
     });
     if (isFirst) return entries;
     const expired = await expiredReads.find(this, { calls, range, limit, entries }, options);
     if (expired === null) return entries;
-    const key = calls === this.#host.boat ? this.#host.prefix + expired : expired;
-    throw this.#outdate(key, "has expired");
+    const prefix = calls === this.#host.boat ? this.#host.prefix : "";
+    throw this.#outdate(prefix + expired, "has expired");
   }
 
   /** Returns the current revision, if everything that this attempt has read is the same there. */
@@ -451,6 +456,11 @@ export class Tx {
     );
   }
 }
+
+const readOfKey = (key: string): Read => ({ range: rangeOfKey(key), limit: 1, key });
+
+const asListed = (entry: Entry | null, revision: number): Listed =>
+  Object.assign(entry === null ? [] : [entry], { revision, hasMore: false });
 
 const isPermanent = (put: Pick<PutOptions, "ttlMs" | "expiresAt" | "lease">): boolean =>
   (put.ttlMs ?? put.expiresAt ?? put.lease) === undefined;

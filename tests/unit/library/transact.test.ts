@@ -59,7 +59,7 @@ test.each([
   ["list", async (tx: Tx) => (await tx.list({ prefix: "a" }))[0]?.json()],
 ])(
   "a `%s` whose reply arrives after a compaction has moved the revision is repeated",
-  async (_, readA) => {
+  async (method, readA) => {
     const setBalances = (a: number, b: number) =>
       t.other.transact((tx) => {
         tx.put("a", a);
@@ -67,12 +67,12 @@ test.each([
       });
     await setBalances(100, 0);
     const [executed, delivered] = [gate(), gate()];
-    const { list } = Boat.prototype;
-    using _list = spyOn(Boat.prototype, "list").mockImplementation(async function (...args) {
-      const entries = await list.apply(this, args);
-      if (entries[0]?.key !== "a") return entries;
+    const read = Boat.prototype[method];
+    using _read = spyOn(Boat.prototype, method).mockImplementation(async function (...args) {
+      const result = await read.apply(this, args);
+      if ([result].flat()[0]?.key !== "a") return result;
       executed.open();
-      return await delivered.opened.then(() => entries);
+      return await delivered.opened.then(() => result);
     });
     // The transaction only reads, so no commit can find a conflict.
     const balances = await t.boat.transact(async (tx) => {

@@ -33,7 +33,26 @@ test("`getTogether` reads at one revision, with one request", async () => {
 test("a transaction reads each key with a TTL once", async () => {
   const keys = times(100, (at) => `session/${at}`);
   await Promise.all(keys.map((key) => t.boat.put(key, 1, { ttlMs: 3_600_000 })));
-  expect(await requestsOf(() => t.boat.transact((tx) => getMany(tx, keys)))).toHaveLength(101);
+  const requests = await requestsOf(() => t.boat.transact((tx) => getMany(tx, keys)));
+  expect([requests.length, requests.filter((name) => name === "get").length]).toEqual([101, 99]);
+});
+
+test("a transaction's later reads return what a first read would have returned", async () => {
+  const boat = t.boat.namespace("app/");
+  const keys = ["plain", "expiring", "leased", "é".repeat(200), "missing"];
+  await boat.put(keys[0], "a");
+  await boat.put(keys[1], "b", { ttlMs: 3_600_000 });
+  await boat.put(keys[2], "c", { lease: await boat.lease({ ttlMs: 60_000 }) });
+  await boat.put(keys[3], "d");
+  await boat.put("missing/child", "e");
+  const fieldsOf = (entry) => entry && { ...entry, text: entry.text(), json: undefined };
+  const asFirst = await Promise.all(keys.map((key) => boat.transact((tx) => tx.get(key))));
+  const asLater = await boat.transact(async (tx) => {
+    await tx.get("first");
+    await Promise.all(keys.map((key) => boat.put(key, "changed")));
+    return await getMany(tx, keys);
+  });
+  expect(asLater.map(fieldsOf)).toEqual(asFirst.map(fieldsOf));
 });
 
 test("a full store serves the reads, and rejects the whole write", async () => {

@@ -421,7 +421,8 @@ describe("a transaction run", () => {
   });
 
   test("reads at the revision of its first successful read, and restarts if a key it read has expired", async () => {
-    const { newTx, list } = play();
+    const { newTx, list, host } = play();
+    const get = stub(host.boat, "get", host.boat.get);
     const tx = newTx({ expiredReads: { find: async () => "k" } });
     list.mockRejectedValueOnce(failure("busy"));
     await errorOf(tx.get("k"));
@@ -429,10 +430,8 @@ describe("a transaction run", () => {
     expect(await refusalOf(tx.get("k"))).toBe(
       'BoatError conflict no: the key "n/k" has expired, so the transaction will run again',
     );
-    expect([tx.outdated, list.mock.calls.map(([, { at }]) => at)]).toEqual([
-      { key: "n/k" },
-      [0, 0, 1],
-    ]);
+    const reads = [...list.mock.calls, ...get.mock.calls];
+    expect([tx.outdated, reads.map(([, { at }]) => at)]).toEqual([{ key: "n/k" }, [0, 0, 1]]);
   });
 });
 
