@@ -9,6 +9,7 @@ const mutatingMethod = /^(set|add|delete|clear|getOrInsert)/;
  * default. Instances of other classes are kept as they are, because their methods may need to write.
  */
 export function frozenCopy<T>(root: T): T {
+  if (typeof root !== "object") return root;
   const copies = new Map<object, object>();
   const copyOf = (value: unknown): unknown => {
     if (typeof value !== "object" || value === null) return value;

@@ -262,9 +262,13 @@ export class Mirror<T = unknown> {
    */
   async #apply(update: MirrorUpdate, watch: Watch): Promise<void> {
     const { revision, changes } = update;
-    const entries = await Promise.all(
-      changes.map((change) => (change.type === "put" ? toTypedEntry(change, this.#schema) : null)),
+    const typed = changes.map((change) =>
+      change.type === "put" ? toTypedEntry(change, this.#schema) : null,
     );
+    // `Promise.all` would create a promise for each entry, even if the schema is synchronous.
+    const entries = await (typed.some((entry) => entry instanceof Promise)
+      ? Promise.all(typed)
+      : (typed as (TypedEntry<T> | null)[]));
     if (this.#needsConfirmation(update, watch)) await this.#waitForConfirmation(update, watch);
     if (this.#closed.signal.aborted) return;
     this.#watch = watch;

@@ -39,12 +39,21 @@ export type TypedEntry<T> = Entry & {
   readonly issues: readonly SchemaIssue[] | null;
 };
 
-/** @internal */
-export async function toTypedEntry<T>(
+/** @internal Returns a promise only if the schema does. */
+export function toTypedEntry<T>(
   entry: Entry,
   schema: StandardSchema<T> | undefined,
-): Promise<TypedEntry<T>> {
-  let result = schema === undefined ? null : frozenResult(await validate(entry, schema));
+): TypedEntry<T> | Promise<TypedEntry<T>> {
+  if (schema === undefined) return createTypedEntry<T>(entry, null);
+  const result = validate(readingsOf(entry), schema);
+  return result instanceof Promise
+    ? result.then((settled) => createTypedEntry(entry, settled))
+    : createTypedEntry(entry, result);
+}
+
+/** `validated` is null if there is no schema. The value is then parsed when it is first read. */
+function createTypedEntry<T>(entry: Entry, validated: SchemaResult<T> | null): TypedEntry<T> {
+  let result = validated && frozenResult(validated);
   const { key, revision, bytes, text, json } = entry;
   const value = (): T => {
     result ??= { value: frozenCopy(readingsOf(entry)[0] as T) };
@@ -57,10 +66,29 @@ export async function toTypedEntry<T>(
   };
   const issues = result?.issues ?? null;
   const typed = withTimes({ key, revision, text, json, issues }, entry);
-  Object.defineProperty(typed, "bytes", { get: () => bytes.slice(), enumerable: true });
+  Object.defineProperty(typed, contents, { value: { bytes, value } });
+  Object.defineProperty(typed, "bytes", { get: getBytes, enumerable: true });
   // An invalid entry's getter is not enumerable, so that the entry can be copied and printed.
-  Object.defineProperty(typed, "value", { get: value, enumerable: issues === null });
+  Object.defineProperty(typed, "value", { get: getValue, enumerable: issues === null });
   return Object.freeze(typed) as TypedEntry<T>;
+}
+
+/**
+ * The hidden property that an entry's getters read. All entries share these getters, because V8
+ * stores an object with getters of its own as a hash table, which is larger and slower to create.
+ */
+const contents = Symbol("contents");
+
+type WithContents = {
+  readonly [contents]: { readonly bytes: Uint8Array; readonly value: () => unknown };
+};
+
+function getBytes(this: WithContents): Uint8Array {
+  return this[contents].bytes.slice();
+}
+
+function getValue(this: WithContents): unknown {
+  return this[contents].value();
 }
 
 /** A schema's result and its list of issues can be instances of classes, as in ArkType. */
@@ -86,18 +114,27 @@ function readingsOf(entry: Entry): readonly unknown[] {
 /** Matches all JSON, but hardly any other text, for which a failed parse would create two errors. */
 const jsonShape = /^\s*(?:[{["]|(?:true|false|null|-?\d[\d.eE+-]*)\s*$)/;
 
-async function validate<T>(entry: Entry, schema: StandardSchema<T>): Promise<SchemaResult<T>> {
-  let issues: readonly SchemaIssue[] | undefined;
-  for (const reading of readingsOf(entry)) {
-    try {
-      const result = await schema["~standard"].validate(reading);
-      if (result.issues === undefined) return result;
-      issues ??= result.issues;
-    } catch (error) {
-      issues ??= [{ message: errorMessage(error) }];
-    }
+/** Returns the result for the first valid reading, or else the issues of the first reading. */
+function validate<T>(
+  readings: readonly unknown[],
+  schema: StandardSchema<T>,
+  earlierIssues?: readonly SchemaIssue[],
+): SchemaResult<T> | Promise<SchemaResult<T>> {
+  if (readings.length === 0) return { issues: earlierIssues ?? [] };
+  const onResult = (result: SchemaResult<T>): SchemaResult<T> | Promise<SchemaResult<T>> =>
+    result.issues === undefined
+      ? result
+      : validate(readings.slice(1), schema, earlierIssues ?? result.issues);
+  const onError = (error: unknown): SchemaResult<T> | Promise<SchemaResult<T>> =>
+    onResult({ issues: [{ message: errorMessage(error) }] });
+  try {
+    const result = schema["~standard"].validate(readings[0]);
+    // The promise can come from another realm, as in Jest.
+    if ("then" in result) return Promise.resolve(result).then(onResult).catch(onError);
+    return onResult(result);
+  } catch (error) {
+    return onError(error);
   }
-  return { issues: issues ?? [] };
 }
 
 function formatIssue({ message, path = [] }: SchemaIssue): string {
