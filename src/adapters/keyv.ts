@@ -91,7 +91,8 @@ export class KeyvBoat {
   /** @internal Only Keyv 6 reads this. Without it, Keyv 6 would write and delete one key at a time. */
   get capabilities(): { readonly expires: true } {
     this.#instances.addKeyv6();
-    // Keyv 5 would use these methods too, but it expects other results of them.
+    // Keyv 5 would use these methods too, but it expects other results of them. With `hasMany`, it
+    // would also skip its own check of the expiry, and ignore its `throwOnErrors`.
     Object.assign(this, this.#keyv6Methods);
     return { expires: true };
   }
