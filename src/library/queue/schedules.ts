@@ -365,11 +365,18 @@ async function writeSchedule(
       // Release the reservation in the same commit that signals the workers, so that they do not
       // wake up to find the schedule still reserved.
       { delete: reservableOf(keys, name).key },
-      signalStep(keys, { nextRunInMs: Math.min((nextAt ?? Infinity) - now, signaledMsMax) }),
     ],
   };
+  const nextRunInMs = Math.min((nextAt ?? Infinity) - now, signaledMsMax);
+  // While a queue has a trigger, its workers check the triggers every minute. They then find a
+  // distant run in time without a signal.
+  const hasTrigger = { prefix: triggerPrefix(keys, after), exists: true };
+  const silent = { ...change, if: [...change.if, hasTrigger] };
+  const signaled = { ...change, do: [...change.do, signalStep(keys, { nextRunInMs })] };
   try {
-    const { succeeded } = await root.txn(change, limits);
+    const succeeded =
+      (nextRunInMs === signaledMsMax && (await root.txn(silent, limits)).succeeded) ||
+      (await root.txn(signaled, limits)).succeeded;
     return succeeded ? { changed: true, nextAt } : null;
   } catch (error) {
     // A schedule that 0.11.0 stored grows when it gets the default `overlap`. That can wait for a

@@ -1,6 +1,7 @@
 /** Tests that the number of idle workers does not change how many log entries a job costs. */
 import { describe, expect, test } from "bun:test";
 import type { Queue } from "../../../../src/index.ts";
+import { queueKeysOf } from "../../../../src/operations/queues/queue-keys.ts";
 import { usedBytes } from "../../../../src/store/space/usage.ts";
 import { fill, leaderStore } from "../../../support/model/programs/ballast.ts";
 import { Testbed } from "../../../support/model/programs/testbed.ts";
@@ -226,11 +227,34 @@ describe("a changed schedule", () => {
   test("costs the workers no request if its next run is far away", async () => {
     const { testbed, queue, startWorkers } = start();
     startWorkers(5);
-    const requests = await requestsOf(async () => {
-      testbed.await(queue.repeat("yearly", 0, { cron: "0 0 1 7 *" }));
-      testbed.advance(1000);
-    });
-    expect(requests).toHaveLength(3);
+    const requestsFor = (name: string) =>
+      requestsOf(async () => {
+        testbed.await(queue.repeat(name, 0, { cron: "0 0 1 7 *" }));
+        testbed.advance(1000);
+      });
+    // The first schedule takes a second transaction, which signals the workers.
+    expect(await requestsFor("first")).toHaveLength(4);
+    expect(await requestsFor("second")).toHaveLength(3);
+  });
+
+  test.each([
+    ["is distant", 600_000, false, false],
+    ["is near", 20_000, false, true],
+    ["is distant, and the other schedule is gone", 600_000, true, true],
+  ])("beside a busy worker, runs on time if it %s", (_, everyMs, removesOther, isSignaled) => {
+    const { testbed, boat, queue, connect } = start();
+    // A busy worker does not poll its queue, so only its scheduler can find the schedule.
+    testbed.await(connect().work(() => new Promise(() => {}), { concurrency: 1 }));
+    testbed.await(queue.add("endless"));
+    testbed.await(queue.repeat("other", 0, { cron: "0 0 1 7 *" }));
+    if (removesOther) testbed.await(queue.removeSchedule("other"));
+    testbed.advance(70_000);
+    const signalRevision = () => testbed.await(boat.get(queueKeysOf("app/q").signal)).revision;
+    const before = signalRevision();
+    const { nextAt } = testbed.await(queue.repeat("s", "run", { everyMs }));
+    expect(signalRevision() > before).toBe(isSignaled);
+    testbed.advance(nextAt - testbed.cluster.clock.unixMs() + 100);
+    expect(testbed.await(queue.counts()).waiting).toBe(1);
   });
 
   test("runs on time although its signal has reached the worker late", () => {
@@ -248,6 +272,7 @@ describe("a changed schedule", () => {
   test.each([1000, 90_000, 600_000])("is one entry, and runs on time after %d ms", (everyMs) => {
     const { testbed, queue, ran, startWorkers, entriesOf } = start();
     startWorkers(5);
+    testbed.await(queue.repeat("other", 0, { cron: "0 0 1 7 *" }));
     let nextAt = 0;
     const entries = entriesOf(() => {
       nextAt = testbed.await(queue.repeat("s", "run", { everyMs })).nextAt;
