@@ -90,6 +90,7 @@ export type {
   TypedEntry,
 } from "./library/recipes/schema.ts";
 export type { Tx } from "./library/recipes/tx.ts";
+export type { WindowCount, WindowOptions } from "./library/recipes/window-counter.ts";
 export type { BackupStatus, ClusterStatus, NodeStatus } from "./library/status.ts";
 export type { ConnectOptions } from "./library/target.ts";
 export type { CallMessage, JobMessage, JobTrace, TracingMessage } from "./library/tracing.ts";

@@ -6,5 +6,7 @@
 export { isWidePrefix } from "./connection/named-keys.ts";
 export { checkFields, checkMissingValues } from "./library/arguments.ts";
 export { OutageGuard } from "./library/host/outage-guard.ts";
+export { StoreTime } from "./library/host/store-time.ts";
 export { checkWidePrefix } from "./library/namespace.ts";
+export { counterKeysOf } from "./library/recipes/window-counter.ts";
 export { keysOfSecret } from "./library/target.ts";

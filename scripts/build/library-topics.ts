@@ -121,7 +121,7 @@ export const topics: readonly Topic[] = [
       "Limit calls across all processes. For an introduction, see [the guide](../../guides/rate-limits.md).",
     names: words(`
       Boat.rateLimit Boat.refundRateLimit Boat.resetRateLimit RateLimitOptions Rate RateLimitResult
-      Admission
+      Admission Boat.incrementWindow WindowOptions WindowCount
     `),
   },
   {

@@ -8,8 +8,8 @@
  * lasting key, but never a window key, so a block that does not fit is stored in the window key.
  */
 
-import { createHash } from "node:crypto";
 import { idLimits } from "../base/ids.ts";
+import { counterKeysOf, StoreTime } from "../internal.ts";
 import type { Boat } from "../library/boat.ts";
 import type { CallOptions } from "../library/calls.ts";
 import type { Entry } from "../library/entry.ts";
@@ -22,10 +22,8 @@ import type {
   VersionCondition,
 } from "../library/transaction.ts";
 import { type ForwardedErrorCode, warn } from "../library/warnings.ts";
-import { counterKeyOf, windowKeyOf, windowMark } from "../operations/counter-keys.ts";
 import { storeLimits } from "../operations/limits.ts";
 import { invalidArgument } from "./options.ts";
-import { StoreTime } from "./store-time.ts";
 
 /** A counter's value, and the time until it expires, which may be infinite. */
 export type Count = { readonly value: number; readonly resetMs: number };
@@ -40,12 +38,9 @@ export type Block = { readonly name: string; readonly ttlMs: number };
 /** Whether a hit was counted, and the window's counter, which a refused hit leaves as it was. */
 export type Hit = { readonly isCounted: boolean; readonly count: Count | null };
 
-type Keys = Readonly<Record<"window" | "lasting", string>>;
+type Keys = ReturnType<typeof counterKeysOf>;
 
 const { leaseMsMin, leaseMsMax } = storeLimits;
-
-/** Names often come from requests. Longer ones are hashed, so that each takes little space. */
-const nameLengthMax = 200;
 
 export class Counters {
   readonly #adapter: string;
@@ -220,12 +215,7 @@ export class Counters {
   }
 
   #keysOf(name: string): Keys {
-    const kept = this.#prefix + name.slice(0, nameLengthMax).toWellFormed();
-    // A shortened name is longer than `nameLengthMax`, so it cannot equal a name that is kept. With
-    // the mark at its end, a name could reach the window key of another name.
-    const isKept = name.length <= nameLengthMax && !kept.endsWith(windowMark);
-    const full = isKept ? kept : kept + createHash("sha256").update(name).digest("base64url");
-    return { window: windowKeyOf(full), lasting: counterKeyOf(full) };
+    return counterKeysOf(this.#prefix, name);
   }
 
   /** Converts the result of a `get` step. `ttlMs` is the longest that the key is expected to last. */

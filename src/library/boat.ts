@@ -51,6 +51,7 @@ import {
 import type { Host } from "./host/host.ts";
 import { JobOffers } from "./host/job-offers.ts";
 import { Latches } from "./host/latches.ts";
+import { StoreTime } from "./host/store-time.ts";
 import type { Lease } from "./lease.ts";
 import type { Held, Lock, LockOptions } from "./lock.ts";
 import { type Health, type HealthOptions, Monitor } from "./monitoring/monitor.ts";
@@ -74,6 +75,7 @@ import {
 } from "./recipes/rate-limit.ts";
 import { transact as runTransaction } from "./recipes/transact.ts";
 import type { Tx } from "./recipes/tx.ts";
+import { incrementWindow, type WindowCount, type WindowOptions } from "./recipes/window-counter.ts";
 import type { Progress } from "./running-calls.ts";
 import { type ClusterStatus, querySpace, queryStatus } from "./status.ts";
 import {
@@ -118,6 +120,8 @@ export class Boat {
   #caches: Pick<CacheHost, "reads" | "loads"> | null = null;
   /** Only the root client has it, and only once a message has been published. */
   #joiner: MessageJoiner | null = null;
+  /** Only the root client has it, and only once a window has been incremented. */
+  #storeTime: StoreTime | null = null;
   /** The root client, which has no namespace prefix. For the root client itself, this is `this`. */
   readonly #root: Boat;
   readonly #prefix: string;
@@ -553,6 +557,17 @@ export class Boat {
    */
   resetRateLimit(name: string, options: CallOptions = {}): Promise<boolean> {
     return resetRateLimit(this.#host, name, options);
+  }
+
+  /**
+   * Counts a call in a fixed window, which starts with the first call for this name. Unlike a rate
+   * limit, the counter may be evicted, so a flood of names cannot fill the store. It also works in a
+   * full store.
+   */
+  incrementWindow(name: string, options: WindowOptions): Promise<WindowCount> {
+    const root = this.#root;
+    root.#storeTime ??= new StoreTime(root);
+    return incrementWindow({ host: this.#host, time: root.#storeTime }, name, options);
   }
 
   /**

@@ -157,6 +157,14 @@ test.withKeys("a cache does not make a limiter forget", async (t) => {
   await boat.delete("upload");
 });
 
+test("clients share the counter of a fixed window", async (t) => {
+  t.newFeature("`incrementWindow` is public");
+  await t.boat.incrementWindow("login/ada", { windowMs: 600_000 });
+  const { count, resetMs } = await t.other.incrementWindow("login/ada", { windowMs: 1000 });
+  expect(count).toBe(2);
+  expect(resetMs).toBeWithin(480_000, 600_001);
+});
+
 test.simulated("`getOrLoad` warns and loads during an outage", async (t) => {
   t.warnings.expect("cache-failing");
   for (const id of [1, 2, 3]) t.cluster.kill(id);

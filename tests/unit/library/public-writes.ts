@@ -22,6 +22,7 @@ const boatWrites: Record<string, (boat: Boat) => Promise<unknown>> = {
   rateLimit: (boat) => boat.rateLimit("rate", rate),
   refundRateLimit: (boat) => boat.refundRateLimit("rate", rate),
   resetRateLimit: (boat) => boat.resetRateLimit("rate"),
+  incrementWindow: (boat) => boat.incrementWindow("rate", { windowMs: 1000 }),
   compact: (boat) => boat.compact(1),
   createKey: (boat) => boat.createKey("new", { write: "app/" }),
   revokeKey: (boat) => boat.revokeKey("old"),

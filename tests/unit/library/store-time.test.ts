@@ -1,6 +1,6 @@
 /** Tests when a reading of the store's clock is reused, with clocks that the test sets. */
 import { expect, test } from "bun:test";
-import { StoreTime } from "../../../src/adapters/store-time.ts";
+import { StoreTime } from "../../../src/library/host/store-time.ts";
 
 /** The store's clock starts at 50,000, and a key that expires at 60,000 has 10 s left. */
 function setUp() {

@@ -3,9 +3,9 @@
  * the application's clock may be wrong. So the store's clock is read, and one reading is reused for a
  * second, unless there is a sign that a clock has jumped.
  */
-import type { Boat } from "../library/boat.ts";
-import type { CallOptions } from "../library/calls.ts";
-import type { Host } from "../library/host/host.ts";
+import type { ContextSettings } from "../call-context.ts";
+import type { CallOptions } from "../calls.ts";
+import type { Host } from "./host.ts";
 
 const readingAgeMsMax = 1000;
 
@@ -19,13 +19,19 @@ type Reading = {
   readonly localOffsetMs: number;
 };
 
+type ClockReader = { now(): Promise<number> };
+
+/** The part of `Boat` that is needed here. */
+type Client = { host(): Host; within(settings: ContextSettings): ClockReader };
+
+/** @internal */
 export class StoreTime {
-  readonly #boat: Boat;
+  readonly #boat: ClockReader;
   readonly #host: Host;
   #reading: Reading | null = null;
   #pending: Promise<Reading> | null = null;
 
-  constructor(boat: Boat, options: CallOptions = {}) {
+  constructor(boat: Client, options: CallOptions = {}) {
     this.#host = boat.host();
     // A reading depends on no other call, so it need not wait behind a burst.
     this.#boat = boat.within({ ...options, isUrgent: true });
