@@ -156,7 +156,7 @@ test.each(namespaces.flatMap((first) => namespaces.map((second) => [first, secon
 test("without Keyv 6, a TTL of 0 is refused, and deletes nothing", async () => {
   const store = new KeyvBoat(t.boat);
   await store.set("k", "old");
-  expect((await errorOf(store.set("k", "new", 0))).code).toBe("invalid-argument");
+  expect((await errorOf(store.set("k", "new", 0))).code).toBe("ttl-out-of-range");
   expect(await store.get("k")).toBe("old");
 });
 
