@@ -107,6 +107,26 @@ test("an outage throws in Keyv 6 without a listener, and in Keyv 5 with `throwOn
   expect(await silent[1].getMany(["k"])).toEqual([undefined]);
 });
 
+test("Keyv 5's `hasMany` applies a custom serializer's expiry, and `throwOnErrors`", async () => {
+  const start = Date.now();
+  setSystemTime(start);
+  onTestFinished(() => void setSystemTime());
+  const keyv = new Keyv5({
+    store: new KeyvBoat(t.boat),
+    serialize: (data) => btoa(JSON.stringify(data)),
+    deserialize: (text) => JSON.parse(atob(text)),
+    throwOnErrors: true,
+  });
+  await Promise.all([keyv.set("short", 1, 20), keyv.set("lasting", 2)]);
+  setSystemTime(start + 21);
+  expect([await keyv.hasMany(["short", "lasting"]), await t.boat.count()]).toEqual([
+    [false, true],
+    2,
+  ]);
+  t.cluster.partition([t.boat], [1]);
+  expect((await errorOf(keyv.hasMany(["lasting"]))).name).toBe("TimeoutError");
+});
+
 test("Keyv 6 misses the keys of Keyv 5, and leaves all namespaces if it has none", async () => {
   const [older, newer] = versions.map(
     ([, Keyv]) => new Keyv({ store: new KeyvBoat(t.boat), namespace: "a" }),
