@@ -235,3 +235,13 @@ test("a page shows nothing of an answer whose first chunk is gone", async () => 
   await until(() => results.length === 1);
   expect([shown, results]).toEqual([[], [false]]);
 });
+
+test("a request with `Last-Event-ID` starts with the next event", async () => {
+  const [first, second] = [await sendPost("a"), await sendPost("b")];
+  const request = new Request("http://localhost/", { headers: { "last-event-id": first.id } });
+  const reader = collect(
+    eventStream(t.boat, "posts", request).body.pipeThrough(new TextDecoderStream()),
+  );
+  await until(() => reader.text !== "");
+  expect(reader.text).toBe(`id: ${second.id}\ndata: {"text":"b"}\n\n`);
+});
