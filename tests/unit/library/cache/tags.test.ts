@@ -121,7 +121,7 @@ describe("hits with tags", () => {
   });
 
   test("keep their tags in a full memory", async () => {
-    const small = (await t.cluster.connect({ cacheMemoryBytes: 5000 })).cache("c");
+    const small = (await t.cluster.connect({ cacheMemoryBytes: 3200 })).cache("c");
     const keys = times(10, String);
     for (const key of ["k", ...keys])
       await other().put(key, "", { tags: key === "k" ? ["a"] : [] });
