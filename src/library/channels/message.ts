@@ -25,6 +25,8 @@ export type Message = {
 export type ReceivedWrite = {
   readonly channel: string;
   readonly views: readonly Uint8Array[];
+  /** False if there is only one view, and nothing else uses its buffer. */
+  readonly isShared: boolean;
   readonly revision: Revision;
   /** The position of the first view among all messages of the write. */
   readonly firstIndex: number;
@@ -32,10 +34,10 @@ export type ReceivedWrite = {
   readonly origin: string | null;
 };
 
-/** @internal The bytes are copied, because other messages and other watches share their buffer. */
+/** @internal The bytes are copied if other messages or other watches can share their buffer. */
 export function messageAt(write: ReceivedWrite, at: number): Message {
   const { channel, views, revision, firstIndex, origin } = write;
-  const bytes = views[at]!.slice();
+  const bytes = write.isShared ? views[at]!.slice() : views[at]!;
   const id =
     origin === null ? undefined : formatMessageId({ revision, index: firstIndex + at, origin });
   const text = (): string => decodeValue(bytes);

@@ -3,10 +3,11 @@
  * the revision at which its watch starts.
  *
  * The kept messages are always the channel's newest. If one of them still exists, all later ones do
- * too. The first page therefore starts with the message that the subscriber has received last. After
- * reading a later page, the replay checks that the previous page's last entry still exists.
+ * too. The first page therefore starts with the message that the subscriber has received last, and
+ * each later page with the previous page's last entry. A replay holds at most two pages.
  */
 
+import { must } from "../../base/assert.ts";
 import { nextRevision, noRevision, type Revision } from "../../base/ids.ts";
 import type { ListedReply } from "../../client/pages.ts";
 import type { StorePin } from "../../client/stores/known-store.ts";
@@ -33,6 +34,9 @@ type Source = {
   readonly pin: StorePin;
   readonly list: (operation: ListOperation) => Promise<ListedReply>;
 };
+
+/** A page does not repeat a larger entry. Joined messages stay below this size. */
+const repeatedBytesMax = 128 << 10;
 
 /** @internal Returns the read for the first page of a replay. */
 export function firstPageOf(channelKey: string, position: Position): ListOperation {
@@ -81,15 +85,20 @@ export class Replay {
    */
   async *pages({ reportsHoles }: { readonly reportsHoles: boolean }): AsyncGenerator<Delivery> {
     let mustReportHole = reportsHoles;
+    let deliveredUntil = "";
     while (this.#page !== null) {
       const { items, continueAfter } = this.#page;
       this.#page = null;
+      const reading = continueAfter === null ? null : this.#readNextPage(items);
+      // The error is thrown below, unless the subscription is closed first.
+      reading?.catch(() => undefined);
       if (mustReportHole && items.some(({ key }) => this.#isHole(key))) {
         mustReportHole = false;
         yield "missed";
       }
-      yield this.#writesIn(items);
-      if (continueAfter !== null && !(await this.#readPageAfter(continueAfter))) yield "missed";
+      yield this.#writesIn(items.filter(({ key }) => key > deliveredUntil));
+      deliveredUntil = continueAfter ?? "";
+      if (reading !== null && !(await reading)) yield "missed";
     }
   }
 
@@ -97,20 +106,19 @@ export class Replay {
     return parseKeptKey(this.#prefix, key)?.count === 0;
   }
 
-  /** Returns false if entries may have disappeared between `key` and the new page. */
-  async #readPageAfter(key: string): Promise<boolean> {
+  /** Returns false if entries may have disappeared between `previous` and the new page. */
+  async #readNextPage(previous: readonly KeyVersion[]): Promise<boolean> {
     const { list } = this.#source;
-    const prefix = this.#prefix;
-    const to = keptBoundOf(prefix, nextRevision(this.#revision));
-    this.#page = await list({
-      ...listAllKeys,
-      prefix,
-      from: key,
-      after: key,
-      to,
-      includeValues: true,
-    });
-    const { items } = await list({ ...listAllKeys, prefix, from: key, to: `${key}\0` });
+    const { key, value } = must(previous.at(-1), "a page of live keys that continues is not empty");
+    const to = keptBoundOf(this.#prefix, nextRevision(this.#revision));
+    const rest = { ...listAllKeys, prefix: this.#prefix, from: key, to, includeValues: true };
+    if (previous.length > 1 && value!.length <= repeatedBytesMax) {
+      this.#page = await list(rest);
+      return this.#page.items[0]?.key === key;
+    }
+    // Repeating the entry could leave no space for the next one, so its key is looked up afterward.
+    this.#page = await list({ ...rest, after: key });
+    const { items } = await list({ ...rest, to: `${key}\0`, includeValues: false });
     return items.length > 0;
   }
 
@@ -129,7 +137,14 @@ export class Replay {
       if (start.kind !== "oldest" && revision === start.revision)
         firstIndex = start.kind === "message" ? start.index + 1 : views.length;
       if (firstIndex >= views.length) continue;
-      writes.push({ channel, views: views.slice(firstIndex), revision, firstIndex, origin });
+      writes.push({
+        channel,
+        views: views.slice(firstIndex),
+        isShared: views.length > 1,
+        revision,
+        firstIndex,
+        origin,
+      });
     }
     return writes;
   }

@@ -4,10 +4,13 @@
  * limiters' window counters.
  */
 import type { Revision } from "../../base/ids.ts";
+import { isKeptKey } from "../../operations/kept-messages.ts";
 import { KeysByAge } from "../keys/keys-by-age.ts";
 
 export class CacheIndex {
   entries = 0;
+  /** How many of the entries belong to channels (operations/kept-messages.ts). */
+  keptEntries = 0;
   keyLengths = 0;
   valueLengths = 0;
   /** The entries that were evicted since the store was loaded. This counter is not replicated. */
@@ -34,6 +37,7 @@ export class CacheIndex {
     by: 1 | -1,
   ): void {
     this.entries += by;
+    if (isKeptKey(key)) this.keptEntries += by;
     this.keyLengths += by * key.length;
     this.valueLengths += by * valueLength;
     if (by > 0) this.byAge.add(key, revision);

@@ -26,11 +26,13 @@ import type { TransactionLeases } from "../leases/transaction-leases.ts";
 import { EntrySpace } from "../space/entry-space.ts";
 import { realTime } from "../time/clock.ts";
 
+const expiryStepMsMax = 256;
+
 /** Returns false if it is certain that `keepMessages` has nothing to do for a write. */
 export const affectsKeptMessages = (
   { keys, level }: Keyspace,
   { keepMs }: PublishOperation,
-): boolean => keepMs !== undefined || (level >= keepingLevel && keys.caches.entries > 0);
+): boolean => keepMs !== undefined || (level >= keepingLevel && keys.caches.keptEntries > 0);
 
 /** Updates the kept messages after a command has published `writes`, at most one for each channel. */
 export function keepMessages(
@@ -56,11 +58,23 @@ export function keepMessages(
     }
     const { leaseMsMin, leaseMsMax } = storeLimits;
     const previousMs = newest === null ? 0 : remainingMsOf(store, newest, leases);
-    const ttlMs = Math.min(Math.max(write.keepMs ?? leaseMsMin, previousMs), leaseMsMax);
+    const wantedMs = roundUp(write.keepMs ?? leaseMsMin, leases);
+    const ttlMs = Math.min(Math.max(wantedMs, previousMs), leaseMsMax);
     store.slices.add(1, () =>
       putValue(store, key, value, { revision, lease: leases.holdTtl(key, ttlMs) }),
     );
   }
+}
+
+/**
+ * Extends a duration by less than `min(keepMs / 4, 256 ms)`, so that it ends at a multiple of a power
+ * of two. Messages then expire in batches. Otherwise, each commit would cause a second one later.
+ */
+function roundUp(keepMs: number, { clock, time }: TransactionLeases): number {
+  let stepMs = expiryStepMsMax;
+  while (4 * stepMs > keepMs) stepMs /= 2;
+  const now = realTime(clock, time);
+  return Math.ceil((now + keepMs) / stepMs) * stepMs - now;
 }
 
 function newestKeyOf({ keys }: Keyspace, prefix: string): string | null {

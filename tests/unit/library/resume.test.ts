@@ -100,15 +100,45 @@ test("messages that are published during a long replay follow it, once", async (
   expect(seen).toEqual(["b", "c", "plain", "d"]);
 });
 
-test("messages that expire between two pages are reported", async () => {
-  await keepPages(["a", "b"], { keepMs: 5000 });
-  await keepPages(["c"]);
+test.each([
+  [1_100_000, "0 1 missed new"],
+  [120_000, `${times(15, String).join(" ")} missed new`],
+])("messages of %d bytes that expire between two pages are reported", async (bytes, expected) => {
+  for (let at = 0; at < 3e6 / bytes; at++) await keep(`${at}`.padEnd(bytes), { keepMs: 5000 });
+  await keep("new");
   const handled = gate();
   const seen = await listen({ fromOldest: true }, () => handled.opened);
   await t.cluster.advance("6s");
   handled.open();
   await t.cluster.advance("1s");
-  expect(seen).toEqual(["a", "missed", "c"]);
+  expect(seen.join(" ")).toBe(expected);
+});
+
+test("a replay takes one request for each page, and gives each message its own buffer", async () => {
+  const texts = times(2500, String);
+  // Messages that differ in `keepMs` are not joined.
+  await Promise.all(texts.map((text, at) => keep(text, { keepMs: keepMs + Math.min(at, 2490) })));
+  const messages: Message[] = [];
+  const requests = await requestsOf(async () => {
+    for await (const message of await t.other.subscribe("news", { fromOldest: true }))
+      if (messages.push(message) === texts.length) break;
+  });
+  expect(requests).toHaveLength(3);
+  expect(messages.map((message) => message.text())).toEqual(texts);
+  expect(messages.every(({ bytes }) => bytes.buffer.byteLength === bytes.length)).toBe(true);
+});
+
+test("a replay passes a message that fills a page, and repeats no large one", async () => {
+  const sizes = [1, 1, 1_100_000, 400_000, 400_000, 400_000, 400_000];
+  for (const [at, bytes] of sizes.entries()) await keep(`${at}`.padEnd(bytes));
+  const send = spyOn(Calls.prototype, "send");
+  onTestFinished(() => send.mockRestore());
+  const seen = await listen({ fromOldest: true });
+  await t.cluster.advance("1s");
+  expect(seen).toEqual(times(sizes.length, String));
+  const replies = await Promise.all(send.mock.results.map(({ value }) => value));
+  const items = replies.flatMap(({ reply }) => reply.items);
+  expect(items.filter(({ value }) => value?.length > 1)).toHaveLength(5);
 });
 
 test("a replay continues after an outage", async () => {

@@ -1,5 +1,5 @@
 /** Tests the entries that the store keeps for messages. The simulator's model checks random logs. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { MessageFilter } from "../../../src/backup/messages.ts";
 import { channelKeyOf } from "../../../src/operations/channel-keys.ts";
 import { storeLimits } from "../../../src/operations/command.ts";
@@ -50,10 +50,35 @@ test("a message expires no earlier than the older ones of its own channel", () =
   for (const keepMs of [1000, 100, 5000, undefined]) bench.write(publish("a", keepMs));
   bench.write(txn(publish("a", 100), publish("a/b", 100)));
   const entries = [...entriesOf(bench, "a"), ...entriesOf(bench, "a/b")];
-  const fromFirst = entries.map(({ deadline }) => deadline - entries[0].deadline + 1000);
-  // Each command takes a millisecond.
-  expect(fromFirst).toEqual([1000, 1000, 5002, 5002, 5002, 104]);
+  const [first, short, long, hole, later, other] = entries.map(({ deadline }) => deadline);
+  expect([short, hole, later]).toEqual([first, long, long]);
+  expect([other < first, first < long]).toEqual([true, true]);
   expectRestartable(bench);
+});
+
+test.each([
+  [100, 16],
+  [1000, 128],
+  [60_000, 256],
+])("messages that are kept for %d ms expire in batches, less than %d ms late", (keepMs, stepMs) => {
+  const bench = new SessionStore();
+  // Each command takes a millisecond.
+  for (let count = 0; count < 2 * stepMs; count++) bench.write(publish("a", keepMs));
+  const entries = entriesOf(bench, "a");
+  const ttlsMs = entries.map(({ ttlMs }) => ttlMs);
+  expect([Math.min(...ttlsMs), Math.max(...ttlsMs)]).toEqual([keepMs, keepMs + stepMs - 1]);
+  expect(new Set(entries.map(({ deadline }) => deadline)).size).toBeLessThanOrEqual(3);
+});
+
+test("a plain message searches no keys once the store has no kept messages", () => {
+  const bench = new SessionStore();
+  bench.write(put("~boat-cache/a/:entry", 1));
+  bench.write(publish("a", 100));
+  bench.write({ kind: "delete-range", prefix: prefixOf("a"), from: "", to: "" });
+  const search = spyOn(bench.store.keys, "readableKeysBefore");
+  bench.write(publish("a"));
+  bench.write(txn(publish("a"), publish("b")));
+  expect(search).not.toHaveBeenCalled();
 });
 
 test("plain messages leave one hole after a kept message, and nothing in other channels", () => {
@@ -71,7 +96,7 @@ test("a channel whose messages have expired leaves nothing behind", () => {
   const bench = new SessionStore();
   bench.write(put(channelKeyOf("a"), 5, { expiry: { kind: "ttl", ttlMs: 100_000 } }));
   for (const keepMs of [100, undefined, 100]) bench.write(publish("a", keepMs));
-  for (let ms = 0; ms < 100; ms++) bench.write({ kind: "noop" });
+  for (let ms = 0; ms < 120; ms++) bench.write({ kind: "noop" });
   const { keys, leases } = bench.store;
   bench.apply({ kind: "expire", leases: [...leases.ttls.freeze()].map(({ lease }) => lease) });
   const sizes = [keys.size, keys.liveBytes, bench.store.keyLengths, leases.byId.size];

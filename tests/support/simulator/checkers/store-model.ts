@@ -1268,14 +1268,17 @@ export class StoreModel {
         const { deadlines } = this.leases.findOpen(this.#valueAt(one, at.index)!.lease)!;
         return deadlines.at(-1)!.deadline - now;
       });
-      const expiry = { kind: "ttl", ttlMs: Math.max(keepMs, leftMs.at(-1) ?? 0) } as const;
+      const stepMs = [256, 128, 64, 32, 16].find((ms) => ms <= keepMs / 4)!;
+      let wantedMs = keepMs;
+      while ((now + wantedMs) % stepMs !== 0) wantedMs += 1;
+      const expiry = { kind: "ttl", ttlMs: Math.max(wantedMs, leftMs.at(-1) ?? 0) } as const;
       const lease = leases.leaseFor(key, expiry);
       const { created } = leases.newLeases.find(({ id }) => id === lease)!;
       if (this.leases.findOpen(lease) === null)
         this.leases.grant({ id: lease, origin: "put", ...created }, at);
       this.#change(at.index, key, { value, lease });
       this.#coverage.add(key.endsWith("000") ? "message-holes" : "messages-kept");
-      if (expiry.ttlMs > keepMs) this.#coverage.add("messages-kept-longer");
+      if (expiry.ttlMs > wantedMs) this.#coverage.add("messages-kept-longer");
     }
   }
 
