@@ -1,9 +1,10 @@
 /** Tests gaps, costs and errors of kept messages. tests/public/behavior/messages.ts has the rest. */
-import { expect, onTestFinished, spyOn, test } from "bun:test";
+import { expect, mock, onTestFinished, spyOn, test } from "bun:test";
 import { featureLevel } from "../../../src/base/ids.ts";
 import { Watch } from "../../../src/client/watches/watch.ts";
 import type { Message } from "../../../src/index.ts";
 import { Calls } from "../../../src/library/calls.ts";
+import { Watches } from "../../../src/library/watch.ts";
 import { watcherLimits } from "../../../src/operations/watch-messages.ts";
 import { errorOf, gate, requestsOf, times, useBench } from "./recipe-support.ts";
 
@@ -34,6 +35,11 @@ async function duringGap(work: () => Promise<unknown>): Promise<void> {
   await t.cluster.advance("5s");
 }
 
+async function expectNoWatchers(): Promise<void> {
+  await t.cluster.advance(watcherLimits.expiryMs + 2000);
+  expect(await t.boat.metrics()).toMatch(/^rusty_boat_limit_used\S*"subscriptions"\S* 0$/m);
+}
+
 /** Keeps messages that are so large that each is a page of its own. */
 async function keepPages(texts: string[], options = {}): Promise<string[]> {
   const ids: string[] = [];
@@ -62,8 +68,26 @@ test("a subscriber that has resumed but received nothing also catches up", async
 test("a subscriber that has had no kept message is told of a gap, and gets the later ones", async () => {
   await keep("earlier");
   const seen = await listen();
-  await duringGap(() => keep("a"));
+  await duringGap(() => keep("a").then(() => t.boat.publish("news", "plain")));
   expect(seen).toEqual(["missed", "a"]);
+});
+
+test("a prefix is not resumed, and neither is a key whose rights omit the kept messages", async () => {
+  const seen: string[] = [];
+  const onMissed = () => seen.push("missed");
+  const secret = await t.boat.createKey("raw", { read: "~boat-channel/news/" });
+  const named = await t.cluster.connect({ secret });
+  await named.subscribe("news", (message) => seen.push(message.text()), { onMissed });
+  await t.other.subscribe({ prefix: "news" }, (message) => seen.push(message.text()), { onMissed });
+  await keep("a");
+  await t.cluster.advance("1s");
+  t.cluster.pause(named);
+  await duringGap(() => keep("lost"));
+  t.cluster.resume(named);
+  await t.cluster.advance("5s");
+  await keep("b");
+  await t.cluster.advance("1s");
+  expect(seen).toEqual(["a", "a", "missed", "missed", "b", "b"]);
 });
 
 test("a subscriber that catches up is told of plain messages, but one that resumes is not", async () => {
@@ -90,14 +114,14 @@ test("after an expired ID, the gap is reported once, and the kept messages follo
 });
 
 test("messages that are published during a long replay follow it, once", async () => {
-  const [after] = await keepPages(["a", "b", "c"]);
+  const [after] = await keepPages(["a", "b", "c", "d"]);
   const handled = gate();
   const seen = await listen({ after }, () => handled.opened);
   await t.boat.publish("news", "plain");
-  await keep("d");
+  await keep("e");
   handled.open();
   await t.cluster.advance("1s");
-  expect(seen).toEqual(["b", "c", "plain", "d"]);
+  expect(seen).toEqual(["b", "c", "d", "plain", "e"]);
 });
 
 test.each([
@@ -143,6 +167,8 @@ test("a replay passes a message that fills a page, and repeats no large one", as
 
 test("a replay continues after an outage", async () => {
   await keepPages(["a", "b", "c"]);
+  const watch = spyOn(Watches.prototype, "watch");
+  onTestFinished(() => watch.mockRestore());
   const handled = gate();
   const seen = await listen({ fromOldest: true, onError() {} }, () => handled.opened);
   t.cluster.kill(1);
@@ -151,6 +177,33 @@ test("a replay continues after an outage", async () => {
   t.cluster.restart(1);
   await t.cluster.advance("10s");
   expect(seen).toEqual(["a", "b", "c"]);
+  const isConnected = watch.mock.results.map(({ value }) => value.connected);
+  expect(isConnected.filter(Boolean)).toHaveLength(1);
+});
+
+test("closing a subscription during a replay ends it quietly", async () => {
+  const after = await keep("expired", { keepMs: 100 });
+  await keepPages(["a", "b"], { keepMs: 5000 });
+  await keepPages(["c", "d"]);
+  await t.cluster.advance("1s");
+  const onMissed = mock();
+  const subscribe = async (options) => {
+    const subscription = await t.other.subscribe("news", { onMissed, ...options });
+    return [subscription, subscription[Symbol.asyncIterator]()];
+  };
+  const [, readingAhead] = await subscribe({ fromOldest: true });
+  await readingAhead.next();
+  await readingAhead.return();
+
+  const [, unread] = await subscribe({ after });
+  const [overtaken, messages] = await subscribe({ fromOldest: true });
+  await messages.next();
+  await t.cluster.advance("5s");
+  await messages.next();
+  await t.cluster.advance("1s");
+  t.other.close();
+  expect([(await unread.next()).done, (await messages.next()).done]).toEqual([true, true]);
+  expect([overtaken.error, onMissed.mock.calls]).toEqual([null, []]);
 });
 
 test("an ID of another channel, of the future or of another store is a gap", async () => {
@@ -237,6 +290,7 @@ test("a gap throws from a loop, unless `onMissed` accepts it", async () => {
   expect(await errorOf(first({}))).toMatchObject({ code: "messages-missed" });
   expect(await first({ onMissed() {} })).toBe("b");
   expect(await errorOf(first({ onMissed: () => Promise.reject("no") }))).toBe("no");
+  await expectNoWatchers();
 });
 
 test.each(["break", "return", "close", "abort", "client"])("`%s` ends a loop", async (how) => {
@@ -254,8 +308,7 @@ test.each(["break", "return", "close", "abort", "client"])("`%s` ends a loop", a
   if (how === "client") t.other.close();
   expect((await (waiting ?? messages.next())).done).toBe(true);
   expect(subscription.error).toBeNull();
-  await t.cluster.advance(watcherLimits.expiryMs + 2000);
-  expect(await t.boat.metrics()).toMatch(/^rusty_boat_limit_used\S*"subscriptions"\S* 0$/m);
+  await expectNoWatchers();
 });
 
 test("at level 11, only keeping fails", async () => {

@@ -1,12 +1,14 @@
 /** Tests the entries that the store keeps for messages. The simulator's model checks random logs. */
 import { expect, spyOn, test } from "bun:test";
 import { MessageFilter } from "../../../src/backup/messages.ts";
+import { featureLevel } from "../../../src/base/ids.ts";
 import { channelKeyOf } from "../../../src/operations/channel-keys.ts";
 import { storeLimits } from "../../../src/operations/command.ts";
 import { decodeCommand, encodeCommand } from "../../../src/operations/encoding.ts";
 import { keptKeyOf, keptPrefixOf, parseKeptKey } from "../../../src/operations/kept-messages.ts";
 import { levelOfOperation } from "../../../src/operations/levels.ts";
 import { changePageSchema } from "../../../src/operations/watch-messages.ts";
+import { readStore } from "../../../src/store/store.ts";
 import { readChangePage } from "../../../src/store/watches/change-pages.ts";
 import { createKey, put, SessionStore } from "./session-store.ts";
 
@@ -149,7 +151,9 @@ test("keys that were written by hand under the prefix do not damage the store", 
   const bench = new SessionStore();
   const nextKey = (ahead: number) =>
     keptKeyOf(prefixOf("a"), { revision: bench.store.keys.revision + ahead, count: 1 });
-  bench.write(txn(put(nextKey(1), 1), publish("a", 100)));
+  // So many writes are applied in slices, after the messages have been planned.
+  const others = Array.from({ length: 2000 }, (_, at) => put(`${at}`, 0));
+  bench.write(txn(...others, put(nextKey(1), 1), publish("a", 100)));
   expectRestartable(bench);
   bench.write(put(nextKey(2), 1));
   bench.write(publish("a", 100));
@@ -161,6 +165,20 @@ test("keys that were written by hand under the prefix do not damage the store", 
   bench.write(put(`${prefixOf("b")}!`, 0, { expiry }));
   bench.write(publish("b", 100));
   expectRestartable(bench);
+});
+
+test("below level 12, a message leaves no hole after a key that looks like a kept one", () => {
+  const bench = new SessionStore(featureLevel(11));
+  bench.write(put(keptKeyOf(prefixOf("a"), { revision: 1, count: 1 }), 1));
+  bench.write(publish("a"));
+  expect(bench.store.keys.size).toBe(1);
+});
+
+test("if kept messages are split, only their puts have the mark", () => {
+  const bench = new SessionStore();
+  bench.write({ ...publish("a", 100), count: 2 });
+  const read = { kind: "history", key: channelKeyOf("a"), before: 0, limit: 10 };
+  expect(readStore(bench.store, read).items.map(({ lease }) => lease)).toEqual([0, 1, 0, 1]);
 });
 
 test("keeping needs level 12, a valid duration and a name that the library could send", () => {
