@@ -9,6 +9,9 @@ import { pick } from "../../../../src/simulator/distributions.ts";
 /** The runs with caches also leave ordinary values in the key of "news". */
 const channels = ["news", "news", "rooms"];
 
+/** Too large to be kept in most runs that have a quota. */
+const oversizedBytes = 3000;
+
 export function drawPublication(random: Random, level: number): Operation {
   const first = drawStep(random, level);
   if (level < 12 || random.below(2) === 0) return first;
@@ -23,5 +26,7 @@ function drawStep(random: Random, level: number): TxnOperation {
   const key = channelKeyOf(pick(random, channels));
   const step = { kind: "publish", key, ...joinMessages(messages) } as const;
   if (level < 12 || random.below(3) === 0) return step;
-  return { ...step, keepMs: pick(random, [100, 400, 3000]) };
+  const keepMs = pick(random, [100, 400, 3000]);
+  if (random.below(5) > 0) return { ...step, keepMs };
+  return { ...step, count: 1, value: new Uint8Array(oversizedBytes), keepMs };
 }
