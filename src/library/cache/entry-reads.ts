@@ -115,7 +115,7 @@ export class EntryReads {
       }),
     );
     // The revisions of two stores cannot be compared.
-    if (this.#replacedStores !== replacedStores) return nothingRead;
+    if (this.#replacedStores !== replacedStores) return await this.read(key, left, settings);
     const invalidated = tagging.keys.filter((_, at) => !isValid[at]);
     return invalidated.length === 0 ? read : { ...read, invalidated };
   }
