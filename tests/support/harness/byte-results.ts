@@ -70,7 +70,10 @@ export async function listByteResults(folder: string, files: readonly string[]):
     // The iteration includes the classes that it adds.
     for (const [name, type] of classes)
       for (const member of await ownProperties(type))
-        await search(`${name}#${member.name}`, await checker.getTypeOfSymbol(member));
+        await search(
+          `${name}#${member.name.replace(/^__@(\w+)@\d+$/, "$1")}`,
+          await checker.getTypeOfSymbol(member),
+        );
     return [...names].sort();
   } finally {
     await api.close();

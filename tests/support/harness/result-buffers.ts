@@ -101,6 +101,19 @@ export const trials: Readonly<Record<string, (trial: Trial) => Promise<void>>> =
     for (const subscription of subscriptions) subscription.close();
   },
 
+  async "Subscription#asyncIterator"({ boat, other, value, take }) {
+    const live = await Promise.all([1, 2].map(() => boat.subscribe("kept")));
+    await Promise.all([1, 2].map(() => other.publish("kept", value, { keepMs: 60_000 })));
+    const replayed = await Promise.all(
+      [1, 2].map(() => boat.subscribe("kept", { fromOldest: true })),
+    );
+    for (const subscription of [...live, ...replayed]) {
+      const messages = subscription[Symbol.asyncIterator]();
+      take(2, [(await messages.next()).value, (await messages.next()).value]);
+      await messages.return();
+    }
+  },
+
   async "Cache#get"({ boat, value, take }) {
     const caches = ["one", "two"].map((name) => boat.cache(name));
     for (const cache of caches) for (const key of keys) await cache.put(key, value);
