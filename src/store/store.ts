@@ -109,6 +109,7 @@ import { dropPayloads } from "./old-levels/level-5-payloads.ts";
 import { answerQueueQuery } from "./queues/queries.ts";
 import { replyBytes } from "./reply-bytes.ts";
 import { admitWrite } from "./space/admit-write.ts";
+import { EntrySpace } from "./space/entry-space.ts";
 import { evictForDeletion, trimCaches, usageOf } from "./space/eviction.ts";
 import { refuseAuthor, type StoreFull } from "./space/quota.ts";
 import { isCounter } from "./space/rate-limit-share.ts";
@@ -431,7 +432,7 @@ function applyWrite(store: Store, context: EntryContext, operation: WriteOperati
       recordMessages(store, operation, revision);
       if (affectsKeptMessages(store, operation)) {
         const leases = new TransactionLeases(store.leases, context);
-        keepMessages(store, [operation], { revision, leases });
+        keepMessages(store, [operation], { revision, leases, space: new EntrySpace(store) });
       }
       return { kind: "transacted", revision, branch: "then", replies: [] };
     case "schedule":

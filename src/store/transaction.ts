@@ -41,7 +41,7 @@ import { parsePlacePrefix, parseQueueKey, queueOfTake } from "../operations/queu
 import { affectsSlots, type QueueRules, queueRulesAt } from "../operations/queues/queue-rules.ts";
 import type { TimedReply } from "../operations/queues/timed-steps.ts";
 import { type AdmittedReply, admit, type StoreAdmitStep } from "../operations/rate-window.ts";
-import { keepMessages } from "./caches/keep-messages.ts";
+import { affectsKeptMessages, keepMessages } from "./caches/keep-messages.ts";
 import { type KeyTable, nextVersion } from "./keys/key-table.ts";
 import type { KeyWrite } from "./keys/key-writes.ts";
 import {
@@ -145,6 +145,12 @@ export function applyTransaction(
   dropPayloadsOfAuthor(store, view);
   for (const [queue, count] of view.crashes ?? []) addCrashes(view, queue, count);
   const revision = view.writeRevision;
+  const published =
+    view.messages === null || writesKeptKey(view) ? [] : [...view.messages.values()];
+  // The commit may run in later slices, so the space must not be measured after it.
+  const space = published.some((write) => affectsKeptMessages(store, write))
+    ? new EntrySpace(store, growthOfWrites(store, otherWrites))
+    : null;
   if (view.deletionBudget !== null)
     evictForDeletion(store, view.deletionBudget, {
       revision,
@@ -152,8 +158,7 @@ export function applyTransaction(
     });
   commit(store, view, revision);
   dropData(store, drops.keys, revision);
-  if (view.messages !== null && !writesKeptKey(view))
-    keepMessages(store, view.messages.values(), { revision, leases });
+  if (space !== null) keepMessages(store, published, { revision, leases, space });
   return reply;
 }
 

@@ -23,7 +23,7 @@ import {
 import { prefixInterval } from "../../operations/rights.ts";
 import { deleteKey, type Keyspace, putValue } from "../keys/keyspace.ts";
 import type { TransactionLeases } from "../leases/transaction-leases.ts";
-import { EntrySpace } from "../space/entry-space.ts";
+import type { EntrySpace } from "../space/entry-space.ts";
 import { realTime } from "../time/clock.ts";
 
 const expiryStepMsMax = 256;
@@ -38,9 +38,16 @@ export const affectsKeptMessages = (
 export function keepMessages(
   store: Keyspace,
   writes: Iterable<PublishOperation>,
-  { revision, leases }: { readonly revision: Revision; readonly leases: TransactionLeases },
+  {
+    revision,
+    leases,
+    space,
+  }: {
+    readonly revision: Revision;
+    readonly leases: TransactionLeases;
+    readonly space: EntrySpace;
+  },
 ): void {
-  let space: EntrySpace | undefined;
   for (const write of writes) {
     if (!affectsKeptMessages(store, write) || !canKeep(write.key)) continue;
     const prefix = keptPrefixOf(write.key);
@@ -51,7 +58,6 @@ export function keepMessages(
     const value = isKept ? write.value : emptyBytes;
     // Any client can write under the prefix, and a key must not change twice in one revision.
     const isNewest = newest === null || newest < keptBoundOf(prefix, revision);
-    space ??= new EntrySpace(store);
     if (!isNewest || space.take(key, { value, lease: keptMark }) !== null) {
       deleteEntries(store, prefix, revision);
       continue;

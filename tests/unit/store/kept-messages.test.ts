@@ -204,3 +204,16 @@ test("a backup saves nothing of kept messages, but does save a channel's key wit
   const saved = new MessageFilter().filter(items, false);
   expect(saved.map(({ revision, value }) => [revision, value.length])).toEqual([[to, 5]]);
 });
+
+test.each([1000, 3000])(
+  "the space that %d deletes free counts for the messages of their transaction",
+  (count) => {
+    const bench = new SessionStore();
+    const keys = Array.from({ length: count }, (_, at) => `key/${at}`);
+    for (const key of keys) bench.write(put(key, 100));
+    setQuota(bench, 100 * count);
+    bench.write(txn(...keys.map((key) => ({ kind: "delete", key })), publish("a", 60_000)));
+    expectRestartable(bench);
+    expect(entriesOf(bench, "a")).toHaveLength(1);
+  },
+);

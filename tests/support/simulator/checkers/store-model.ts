@@ -1229,7 +1229,7 @@ export class StoreModel {
     assert(this.level >= 11, "messages are joined only at level 11");
     this.#recordMessages(at.index, publication);
     this.#coverage.add(publication.count > 1 ? "joined-writes" : "messages");
-    this.#keep(at, [publication], this.#beginTransaction(at));
+    this.#keep(at, this.#planKeeping([publication], this.revision), this.#beginTransaction(at));
     return { kind: "transacted", revision: this.revision, branch: "then", replies: [] };
   }
 
@@ -1242,21 +1242,32 @@ export class StoreModel {
     if (keepMs !== undefined) Object.assign(put, { lease: 1 });
   }
 
-  /** Stores the entries for kept messages, and the empty ones for plain messages that follow them. */
-  #keep(at: CommitPoint, publications: readonly Publication[], leases: TransactionModel): void {
+  /**
+   * Returns the entries for kept messages, and the empty ones for plain messages that follow them.
+   * `pending` are the writes of the same command that have not been made yet.
+   */
+  #planKeeping(
+    publications: readonly Publication[],
+    revision: number,
+    pending: ReadonlyMap<string, ModelWrite | null> = new Map(),
+  ): KeptEntries {
     const hex = (number: number, digits: number) => number.toString(16).padStart(digits, "0");
-    const writes = new Map<string, ModelWrite & { older: readonly string[]; keepMs: number }>();
+    const writes = new Map<string, KeptEntry>();
     for (const { key, count, value, keepMs } of publications) {
       assert(keepMs === undefined || this.level >= 12, "messages are kept only at level 12");
       const prefix = `${key.replace("~boat-channel/", cachesPrefix)}\xff`;
       const older = this.#entries.map((one) => one.key).filter((one) => one.startsWith(prefix));
-      const start = prefix + hex(this.revision, 12);
+      const start = prefix + hex(revision, 12);
       if (keepMs !== undefined)
         writes.set(start + hex(count, 3), { value, lease: unopenedLease, older, keepMs });
       else if (older.at(-1)?.endsWith("000") === false)
         writes.set(`${start}000`, { value: emptyBytes, lease: unopenedLease, older, keepMs: 100 });
     }
-    const unfit = this.#unfitEntries(writes);
+    const others = [...pending].filter(([key]) => !this.isEntry(key));
+    return { writes, unfit: this.#unfitEntries(new Map([...others, ...writes])) };
+  }
+
+  #keep(at: CommitPoint, { writes, unfit }: KeptEntries, leases: TransactionModel): void {
     for (const [key, { value, older, keepMs }] of writes) {
       if (unfit.has(key)) {
         for (const one of older) this.#change(at.index, one, null);
@@ -1402,6 +1413,11 @@ export class StoreModel {
     )
       return noLeaseForEntry;
     for (const key of this.#unfitEntries(writes).keys()) writes.set(key, null);
+    const isPublished = ({ key }: Publication): boolean =>
+      writes.get(key) === null && this.level >= 9 && isChannelKey(key);
+    const publications = [...transaction.lastPuts.values()].filter(isPublished);
+    const kept =
+      publications.length === 0 ? null : this.#planKeeping(publications, this.revision + 1, writes);
     const full = this.#refusal(writes, 0, transaction.sums);
     if (full !== null) return full;
     if (writes.size > 0) this.#newRevision(index);
@@ -1409,23 +1425,24 @@ export class StoreModel {
       const isUsed = [...writes.values()].some((write) => write?.lease === id);
       if (isUsed) this.leases.grant({ id, origin: "put", ...created }, at);
     }
-    const publications: Publication[] = [];
     for (const [key, write] of writes) {
       const put = transaction.lastPuts.get(key);
-      if (write === null && put !== undefined && this.level >= 9 && isChannelKey(key)) {
+      if (put !== undefined && isPublished(put)) {
         this.#recordMessages(index, put);
-        publications.push(put);
         this.#coverage.add(put.count === 1 ? "messages" : "joined-steps");
       }
       if (write !== null || this.#valueAt(key, index) !== null) this.#change(index, key, write);
     }
-    const inStepOrder = [...transaction.lastPuts.values()].filter((put) =>
-      publications.includes(put),
-    );
-    if (publications.length > 0) this.#keep(at, inStepOrder, transaction);
+    if (kept !== null) this.#keep(at, kept, transaction);
     return reply;
   }
 }
+
+type KeptEntry = ModelWrite & { readonly older: readonly string[]; readonly keepMs: number };
+type KeptEntries = {
+  readonly writes: ReadonlyMap<string, KeptEntry>;
+  readonly unfit: ReadonlyMap<string, Reply>;
+};
 
 /** Returns true if a key has a lease other than a TTL. */
 const isAttached = ({ lease, expiresAt }: ModelWrite): boolean =>
