@@ -189,6 +189,7 @@ const exempt: Record<string, string> = {
   "Boat.ttl": noPages,
   "Mirror.get": noPages,
   "Queue.get": noPages,
+  "StoreTime.msUntil": noPages,
   "Subscription.@asyncIterator": "resume.test.ts replays several pages",
   "TestCluster.killLeader": noPages,
   "TestCluster.leader": noPages,
