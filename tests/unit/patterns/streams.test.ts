@@ -153,8 +153,8 @@ describe.each(faults)("through %s", (_, fault) => {
     const published = publishAnswer(t.boat, "answers/1", stream);
     const [first, later, results] = [[], [], []];
     const read = (into) =>
-      readAnswer(openEvents("answers/1", true).source, (text) => into.push(text)).then((isWhole) =>
-        results.push(isWhole),
+      readAnswer(openEvents("answers/1", true).source, (text) => into.push(text), 600_000).then(
+        (isWhole) => results.push(isWhole),
       );
     void read(first);
     await sendThrough(fault, {
@@ -234,6 +234,28 @@ test("a page shows nothing of an answer whose first chunk is gone", async () => 
   );
   await until(() => results.length === 1);
   expect([shown, results]).toEqual([[], [false]]);
+});
+
+test("a page does not wait forever for an answer of which nothing is kept", async () => {
+  const results = [];
+  void readAnswer(openEvents("answers/1", true).source, () => {}, 1).then((isWhole) =>
+    results.push(isWhole),
+  );
+  await until(() => results.length === 1);
+  expect(results).toEqual([false]);
+});
+
+test("each connection without an ID reports a gap, once it receives new messages", async () => {
+  const { source, cuts } = openEvents("posts");
+  const events = [];
+  for (const name of ["missed", "message"])
+    source.addEventListener(name, ({ data }) => events.push(data || name));
+  await until(() => events.length === 1);
+  cuts[0]();
+  await until(() => events.length === 2);
+  await t.boat.publish("posts", "not JSON\r\n\nid: 1\rend", kept);
+  await until(() => events.length === 3);
+  expect(events).toEqual(["missed", "missed", "not JSON\n\nid: 1\nend"]);
 });
 
 test("a request with `Last-Event-ID` starts with the next event", async () => {
