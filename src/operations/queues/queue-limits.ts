@@ -30,6 +30,8 @@ export type QueueLimits = {
   readonly bytesPerGroup?: number;
   /**
    * Rate limit for the queue. At most `jobs` jobs start in any window of `windowMs` milliseconds.
+   * A job starts when the leader assigns it to a worker. If the reply is delayed, for example by a slow
+   * commit, the handlers of two windows can begin closer together.
    */
   readonly rate?: { readonly jobs: number; readonly windowMs: number };
 };
