@@ -2,7 +2,9 @@
 import { unreachable } from "../base/assert.ts";
 import { fromBinaryString } from "../base/bytes.ts";
 import { formatSexp, stringOrBytes } from "../base/sexpr.ts";
+import { cacheOfTagKey } from "../operations/cache-tags.ts";
 import type { Denial } from "../operations/denial.ts";
+import { channelOfKeptKey, isKeptKey } from "../operations/kept-messages.ts";
 import type { KeyInterval } from "../operations/rights.ts";
 import { prefixOfInterval } from "../operations/rights.ts";
 
@@ -27,7 +29,7 @@ export function explainDenial(denial: OwnDenial): string {
     case "expired":
       return `${key} has expired`;
     case "keys":
-      return `${key} is not allowed to ${denial.right} ${formatInterval(denial)}`;
+      return `${key} is not allowed to ${denial.right} ${formatDenied(denial)}`;
     case "child":
       return `this child of ${named} is not valid: its parent is not allowed to ${denial.right} ${formatInterval(denial)}`;
     case "lease":
@@ -52,6 +54,15 @@ const quotedBytesMax = 200;
 const quote = (key: string): string =>
   formatSexp(stringOrBytes(fromBinaryString(key.slice(0, quotedBytesMax)))) +
   (key.length > quotedBytesMax ? "…" : "");
+
+/** The keys of tags and of kept messages are not text, so their owner is named instead. */
+function formatDenied(interval: KeyInterval): string {
+  const { from } = interval;
+  const cache = cacheOfTagKey(from);
+  if (cache !== undefined) return `the tags of the cache ${quote(cache)}`;
+  if (isKeptKey(from)) return `the kept messages of the channel ${quote(channelOfKeptKey(from))}`;
+  return formatInterval(interval);
+}
 
 export function formatInterval(interval: KeyInterval): string {
   const { from, to } = interval;

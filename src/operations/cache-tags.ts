@@ -30,6 +30,14 @@ export const tagKeyInCache = (tag: string): string => tagMark + tag;
 
 export const tagOfKeyInCache = (keyInCache: string): string => keyInCache.slice(tagMark.length);
 
+/** Returns the name of a tag key's cache, or undefined for any other key. */
+export function cacheOfTagKey(key: string): string | undefined {
+  const name = cacheNameOf(key);
+  return name !== undefined && key.startsWith(tagMark, cachePrefixOf(name).length)
+    ? name
+    : undefined;
+}
+
 /** Returns the keys of a put's tags in the store, or none if its key is outside all caches. */
 export function tagKeysOf({ key, tags }: Pick<TaggedPut, "key" | "tags">): readonly string[] {
   const name = cacheNameOf(key);
@@ -40,9 +48,8 @@ export function tagKeysOf({ key, tags }: Pick<TaggedPut, "key" | "tags">): reado
 
 /** Returns true if the key is an entry that can have tags, and the put has distinct tags. */
 export function hasValidTags({ key, tags }: TaggedPut): boolean {
-  const name = cacheNameOf(key);
   // The entry must sort before its tag keys.
-  if (name === undefined || key.startsWith(tagMark, cachePrefixOf(name).length)) return false;
+  if (cacheNameOf(key) === undefined || cacheOfTagKey(key) !== undefined) return false;
   return tags.length > 0 && new Set(tags).size === tags.length;
 }
 

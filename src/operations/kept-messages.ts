@@ -14,7 +14,7 @@
 
 import type { Revision } from "../base/ids.ts";
 import { cachesPrefix, isCacheKey } from "./cache-keys.ts";
-import { channelsPrefix, isChannelKey } from "./channel-keys.ts";
+import { channelEnd, channelsPrefix, isChannelKey } from "./channel-keys.ts";
 import { type KeyVersion, type LeaseId, noLease } from "./command.ts";
 
 const nameEndMark = "\xff";
@@ -45,6 +45,10 @@ export const keptPrefixOf = (channelKey: string): string =>
 
 /** Returns true if a key is under the `keptPrefixOf` of any channel. */
 export const isKeptKey = (key: string): boolean => isCacheKey(key) && key.includes(nameEndMark);
+
+/** Returns the name of the channel that has this kept key. */
+export const channelOfKeptKey = (key: string): string =>
+  key.slice(cachesPrefix.length, key.indexOf(nameEndMark) - channelEnd.length);
 
 /** Returns a bound that follows the keys of all earlier revisions, and precedes this revision's. */
 export const keptBoundOf = (prefix: string, revision: Revision): string =>

@@ -275,6 +275,11 @@ test.each([
   [keys("a/", "a0"), 'read the keys under "a/"'],
   [keys("a", "c"), 'read the keys from "a" to "c"'],
   [keys("a", ""), 'read the keys from "a" on'],
+  [keys("~boat-cache/a/b/:\xfft", "~boat-cache/a/b/:\xfft\0"), 'read the tags of the cache "a/b"'],
+  [
+    keys("~boat-cache/posts/\xff00", "~boat-cache/posts0"),
+    'read the kept messages of the channel "posts"',
+  ],
   [keys(long, `${long}zz`), `read the keys from "${long}" to "${long}"…`],
   [
     { ...keys("a", "b"), kind: "child" },
