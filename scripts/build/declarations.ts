@@ -17,6 +17,7 @@ export const entryPoints: Readonly<Record<string, string>> = {
   "./express-session": "adapters/express-session",
   "./keyv": "adapters/keyv",
   "./nestjs-throttler": "adapters/nestjs-throttler",
+  "./next": "adapters/next",
   "./node-cron": "adapters/node-cron",
   "./opentelemetry": "adapters/opentelemetry",
   "./rate-limiter-flexible": "adapters/rate-limiter-flexible",

@@ -161,9 +161,9 @@ export const topics: readonly Topic[] = [
     file: "adapters",
     title: "Adapters",
     introduction:
-      "The exports of `rusty-boat/bullmq`, `rusty-boat/express-session`, `rusty-boat/keyv`, `rusty-boat/node-cron`, `rusty-boat/opentelemetry`, `rusty-boat/socket.io` and `rusty-boat/unstorage`. [Adapters](../adapters.md) has examples, and the [limiters](limiters.md) have their own page.",
+      "The exports of `rusty-boat/bullmq`, `rusty-boat/express-session`, `rusty-boat/keyv`, `rusty-boat/next`, `rusty-boat/node-cron`, `rusty-boat/opentelemetry`, `rusty-boat/socket.io` and `rusty-boat/unstorage`. [Adapters](../adapters.md) has examples, and the [limiters](limiters.md) have their own page.",
     names: words(
-      "moveQueue BoatStore KeyvBoat runCoordinator instrument createAdapter Emitter boatDriver BullQueue MoveOptions MoveResult MovePreview LeftInRedis RunCoordinator DriverOptions BoatDriver BoatStoreOptions StoredSession StoreCallback SocketIoOptions EmitterOptions",
+      "moveQueue BoatStore KeyvBoat createCacheHandler runCoordinator instrument createAdapter Emitter boatDriver BullQueue MoveOptions MoveResult MovePreview LeftInRedis NextCacheHandler RunCoordinator DriverOptions BoatDriver BoatStoreOptions StoredSession StoreCallback SocketIoOptions EmitterOptions",
     ),
   },
   {

@@ -7,7 +7,7 @@ import { table } from "./reference-pages.ts";
 
 const meanings: Readonly<Record<WarningCode, string>> = {
   "cache-failing":
-    "`getOrLoad` cannot read from its cache or write to it, or a value is too large for a cache.",
+    "`getOrLoad` or the Next.js handler cannot read from its cache or write to it, or a value is too large for a cache.",
   "job-failed": "A job has failed permanently.",
   "job-not-added": "`tx.add` skipped a duplicate ID.",
   "lock-not-released": "`dispose` left a lock to expire after its TTL.",

@@ -9,6 +9,7 @@ import { installNode, installPackages } from "../shared/installs.ts";
 import { report } from "../shared/processes.ts";
 import { buildExecutable } from "../shared/programs.ts";
 import { middlewareRows } from "./frameworks/middleware.ts";
+import { nextCacheRows } from "./frameworks/next-cache.ts";
 import { createProject, type Row } from "./frameworks/project.ts";
 import { reloadRows } from "./frameworks/reloading.ts";
 import { processRows } from "./frameworks/several-processes.ts";
@@ -25,7 +26,14 @@ them with npm, and Node.js with micromamba; a row whose tools cannot be installe
   },
 });
 
-const rows = [...reloadRows, ...processRows, ...testRunnerRows, ...webRows, ...middlewareRows];
+const rows = [
+  ...reloadRows,
+  ...processRows,
+  ...testRunnerRows,
+  ...webRows,
+  ...middlewareRows,
+  ...nextCacheRows,
+];
 const titleOf = ({ name, runtime }: Row): string =>
   `${runtime === "bun" ? "Bun" : "Node.js"}: ${name}`;
 

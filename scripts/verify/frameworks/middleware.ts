@@ -1,4 +1,4 @@
-/** Checks the middleware from the Next.js guide, which reaches a node from the Edge runtime. */
+/** Checks Next.js middleware, which reaches a node from the Edge runtime. */
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
@@ -10,13 +10,18 @@ import { nextPackages } from "./web.ts";
 
 const ports = { next: 35_921, node: 35_922, http: 35_923 } as const;
 
-/**
- * Extends the guide's middleware with two paths that use one client for all requests, as many
- * applications do.
- */
-const extendedMiddleware = `import { connect } from "rusty-boat";
-  import { middleware as login } from "./guide.js";
+/** One path connects for each request, and the others share a client. */
+const middleware = `import { connect } from "rusty-boat";
   export const config = { matcher: ["/login", "/visit", "/recipes"] };
+  async function login() {
+    const boat = await connect({ nodes: process.env.BOAT_URL, secret: process.env.BOAT_KEY });
+    try {
+      const { allowed } = await boat.rateLimit("login", { limit: 5, windowMs: 60_000 });
+      if (!allowed) return new Response("try again later", { status: 429 });
+    } finally {
+      boat.close();
+    }
+  }
   let connecting;
   export async function middleware(request) {
     if (request.nextUrl.pathname === "/login") return login();
@@ -56,13 +61,11 @@ async function startNode(folder: string, secretFile: string): Promise<Program> {
 
 async function checkMiddleware(project: Project, command: "dev" | "start"): Promise<void> {
   const { folder, write, run } = project;
-  project.remove("app", "lib", "instrumentation.js");
-  const guide = await Bun.file(join(folder, "middleware.js")).text();
+  project.remove("app", "lib", "instrumentation.js", "proxy.js");
   write({
     "next.config.js":
       "export default { agentRules: false, experimental: { agentUpgrade: false } };",
-    "guide.js": guide,
-    "middleware.js": extendedMiddleware,
+    "middleware.js": middleware,
     "app/login/route.js": 'export const GET = () => new Response("welcome");',
   });
   const secretFile = join(folder, "secret");

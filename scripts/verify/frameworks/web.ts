@@ -16,8 +16,8 @@ async function request(path: string, method = "GET"): Promise<string> {
 export const nextPackages = ["next@16.5.3", "react@19.3.1", "react-dom@19.3.1"];
 
 function writePages({ write, remove }: Project): void {
-  // The guide's middleware needs a separate node, so middleware.ts checks it.
-  remove("middleware.js");
+  // The guide's proxy needs a cluster, so next-cache.ts checks it.
+  remove("proxy.js");
   write({
     "next.config.js": 'export default { output: "standalone" };',
     "app/layout.js": "export default ({ children }) => <html><body>{children}</body></html>;",

@@ -11,6 +11,7 @@ import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";
 import { BoatStore } from "../../../src/adapters/express-session.ts";
 import { KeyvBoat } from "../../../src/adapters/keyv.ts";
 import { BoatThrottlerStorage } from "../../../src/adapters/nestjs-throttler.ts";
+import { createCacheHandler } from "../../../src/adapters/next.ts";
 import { runCoordinator } from "../../../src/adapters/node-cron.ts";
 import { RateLimiterBoat } from "../../../src/adapters/rate-limiter-flexible.ts";
 import { createAdapter, Emitter } from "../../../src/adapters/socket.io.ts";
@@ -187,6 +188,7 @@ const calls = {
   "BoatStore(2)": [(o) => new BoatStore(boat, o), {}, "adapter"],
   "KeyvBoat(2)": [(o) => new KeyvBoat(boat, o), {}, "adapter"],
   "BoatThrottlerStorage(2)": [(o) => new BoatThrottlerStorage(boat, o), {}, "adapter"],
+  "createCacheHandler(2)": [(o) => createCacheHandler(() => boat, o), {}, "adapter"],
   "runCoordinator(2)": [(o) => runCoordinator(boat, o), {}, "adapter"],
   "RateLimiterBoat(1)": [
     (o) => new RateLimiterBoat({ points: 1, duration: 1, ...o }),
@@ -344,7 +346,7 @@ const positionalCalls = Object.fromEntries([
  * control a test cluster.
  */
 const foreignPositionals =
-  /^(RateLimitStore|BoatStore|KeyvBoat|BoatThrottlerStorage|runCoordinator|createAdapter|moveQueue|TestCluster|Emitter#(?!of))/;
+  /^(RateLimitStore|BoatStore|KeyvBoat|BoatThrottlerStorage|createCacheHandler|runCoordinator|createAdapter|moveQueue|TestCluster|Emitter#(?!of))/;
 
 /** The missing arguments that a call accepts. */
 const acceptedPositionals = {
