@@ -218,7 +218,7 @@ test("an expired or malformed ID is reported as a gap, and not retried", async (
     );
     const { errors, cuts } = openTrpc({ lastEventId });
     await until(() => reader.isDone && errors.length > 0);
-    expect([reader.text, errors, cuts.length]).toEqual([
+    expect([reader.text.replace(/^:\n\n/, ""), errors, cuts.length]).toEqual([
       "id:\nevent: missed\ndata:\n\n",
       ["PRECONDITION_FAILED"],
       1,
@@ -264,6 +264,6 @@ test("a request with `Last-Event-ID` starts with the next event", async () => {
   const reader = collect(
     eventStream(t.boat, "posts", request).body.pipeThrough(new TextDecoderStream()),
   );
-  await until(() => reader.text !== "");
-  expect(reader.text).toBe(`id: ${second.id}\ndata: {"text":"b"}\n\n`);
+  await until(() => reader.text.includes("data"));
+  expect(reader.text).toBe(`:\n\nid: ${second.id}\ndata: {"text":"b"}\n\n`);
 });
