@@ -170,9 +170,12 @@ async function checkOutage(shop: Shop, pair: Pair, pids: readonly number[]): Pro
       say(`a page of the ${instance.build} build takes ${pageMs.toFixed(0)} ms in the outage`);
       assert.ok(pageMs < 1000);
     }
+    await revalidate(pair[0], { path: "/static" });
+    await pair[0].server.printed(/TimeoutError/);
   } finally {
     for (const pid of pids) process.kill(pid, "SIGCONT");
   }
+  await shop.untilCurrent(pair[1], "/static");
 }
 
 function expectNoErrors(instances: readonly Instance[]): void {

@@ -11,6 +11,7 @@ import type { Boat } from "../../library/boat.ts";
 import { limitedWarnings, warnOnce } from "../../library/warnings.ts";
 import { tagHeaderBytes, tagLimits } from "../../operations/cache-tags.ts";
 import { storeLimits } from "../../operations/command.ts";
+import { LateRevalidations } from "./late-revalidations.ts";
 
 type Cache = ReturnType<Boat["cache"]>;
 type CacheLookup = Awaited<ReturnType<Cache["lookUp"]>>;
@@ -79,6 +80,7 @@ export class SharedEntries {
   /** Next.js aborts a prerender that reads the wall clock or random bytes, as the client does. */
   readonly #outsideRender = AsyncLocalStorage.snapshot();
   readonly #warn = limitedWarnings({ now: () => now() as Millis }, "pages are still rendered");
+  readonly #late = new LateRevalidations((error) => this.#report("revalidate", error));
   #cache: Cache | null = null;
   #opening: Promise<Cache> | null = null;
   #hasOpeningFailed = false;
@@ -98,13 +100,23 @@ export class SharedEntries {
     }
   }
 
-  /** Without `durations`, the entries expire at once. Waits for the cluster, and fails without it. */
+  /**
+   * Without `durations`, the entries expire at once. Waits for the cluster, and fails without it. The
+   * entries then expire when it is back.
+   */
   async revalidate(tags: readonly string[], durations: Durations | undefined): Promise<void> {
     if (isBuilding()) return;
     const graceMs = durations === undefined ? 0 : ttlMsOf(durations.expire);
     await this.#outsideRender(async () => {
-      const cache = this.#cache ?? (await this.#whenOpen());
-      await Promise.all(tags.map((tag) => revalidateTag(cache, shorten(tag), graceMs)));
+      const names = tags.map(shorten);
+      try {
+        const cache = this.#cache ?? (await this.#whenOpen());
+        await Promise.all(names.map((name) => revalidateTag(cache, name, graceMs)));
+      } catch (error) {
+        this.#late.add(names.map((name) => expiredPrefix + name));
+        if (this.#cache !== null) void this.#late.send(this.#cache);
+        throw error;
+      }
     });
   }
 
@@ -115,7 +127,11 @@ export class SharedEntries {
 
   #whenOpen(): Promise<Cache> {
     if (this.#opening !== null) return this.#opening;
-    this.#opening = this.#open().then((cache) => (this.#cache = cache));
+    this.#opening = this.#open().then((cache) => {
+      this.#cache = cache;
+      void this.#late.send(cache);
+      return cache;
+    });
     this.#opening.catch((error: unknown) => {
       this.#opening = null;
       this.#hasOpeningFailed = true;

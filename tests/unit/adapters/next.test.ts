@@ -202,6 +202,25 @@ describe.each(Object.keys(readers))("%s", (kind) => {
     expect(await textOn(a)).toBe("old");
   });
 
+  test.each([[undefined], [{ expire: year }]])(
+    "a revalidation that an outage has failed holds once the cluster is back (%j)",
+    async (durations) => {
+      await render(a, "old");
+      await (await read(a, "unrelated")).finish("kept", ["other"]);
+      t.cluster.kill(1);
+      await errorOf(revalidate(a, "price", durations));
+      await t.cluster.advance("1m");
+      t.cluster.restart(1);
+      await t.cluster.advance("5s");
+      expect(await textOn(b)).toBeUndefined();
+      // A fetch always has the tag.
+      if (kind !== "fetch") expect(await textOn(b, "unrelated")).toBe("kept");
+      await render(a, "new");
+      await t.cluster.advance("1m");
+      expect(await textOn(b)).toBe("new");
+    },
+  );
+
   test("a render succeeds even if the cluster fails before it is stored", async () => {
     const { finish } = await read(a);
     t.cluster.kill(1);
@@ -449,6 +468,53 @@ describe("use cache", () => {
     await later.finish("new");
     expect((await read(b)).text).toBe("new");
   });
+});
+
+describe("failed revalidations", () => {
+  const textOn = async (server: Server) => (await readers.page(server)).text;
+  beforeEach(async () => (await readers.page(a)).finish("old"));
+
+  test("one without a client holds once there is one", async () => {
+    const getClient = mock(() => t.other);
+    getClient.mockRejectedValueOnce(new Error("no route"));
+    const server = serverOf(getClient);
+    await errorOf(server.Handler.updateTags(["price"]));
+    for (let visit = 0; visit < 2; visit++) expect(await textOn(server)).toBeUndefined();
+    expect(await textOn(a)).toBeUndefined();
+  });
+
+  test("too many to remember clear the cache", async () => {
+    t.cluster.kill(1);
+    await errorOf(a.Handler.updateTags([...times(1500, (at) => `tag ${at}`), "price"]));
+    await t.cluster.advance("20s");
+    t.cluster.restart(1);
+    await t.cluster.advance("5s");
+    expect(await textOn(b)).toBeUndefined();
+  });
+
+  test("they are given up if they are denied, or if the client is closed", async () => {
+    const reader = await t.cluster.connect({
+      secret: await t.boat.createKey("r", { read: "next/" }),
+    });
+    await errorOf(serverOf(() => reader).Handler.updateTags(["price"]));
+    await t.cluster.advance("1s");
+    t.cluster.kill(1);
+    await errorOf(a.Handler.updateTags(["price"]));
+    t.boat.close();
+    t.cluster.restart(1);
+    await t.cluster.advance("10s");
+    expect(await textOn(b)).toBe("old");
+    expect(warnings.filter(({ text }) => text.includes("cannot revalidate"))).toHaveLength(2);
+  });
+});
+
+test("a named key that can write under the cache's name is enough", async () => {
+  const boat = await t.cluster.connect({ secret: await t.boat.createKey("s", { write: "shop/" }) });
+  const server = serverOf(() => boat, "one", { cache: "shop" });
+  await (await readers.page(server)).finish("old");
+  expect((await readers.page(server)).text).toBe("old");
+  await server.Handler.updateTags(["price"]);
+  expect((await readers.page(server)).text).toBeUndefined();
 });
 
 describe("the client", () => {
