@@ -90,9 +90,15 @@ test("a job that reports progress continuously can still be cancelled", async (t
   // A rejected progress report can reach the worker before the notice of the cancellation.
   t.warnings.expect("job-lost");
   const queue = t.boat.queue("q");
+  const reports: Promise<unknown>[] = [];
   await queue.work(
     async (_, { progress, signal }) => {
-      for (let step = 0; !signal.aborted; step++) await progress(step);
+      // On a slow network, waiting for the last report would make the worker warn about the handler.
+      const aborted = new Promise((resolve) => signal.addEventListener("abort", resolve));
+      for (let step = 0; !signal.aborted; step++) {
+        reports.push(progress(step));
+        await Promise.race([reports.at(-1), aborted]);
+      }
     },
     { concurrency: 2 },
   );
@@ -103,6 +109,7 @@ test("a job that reports progress continuously can still be cancelled", async (t
       await t.other.transact((tx) => tx.cancel(queue, "b")),
     ]).toEqual([true, true]),
   );
+  await Promise.allSettled(reports);
 });
 
 test("a transaction that cancels a job is retried if the job completes first", async (t) => {
