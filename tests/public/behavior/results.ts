@@ -5,8 +5,15 @@ import type { Held } from "../../../src/index.ts";
 import { findSharedBuffers } from "../../support/harness/result-buffers.ts";
 import { test } from "../suite.ts";
 
+const loop = "Subscription#asyncIterator";
+
 test("the bytes of a result share their buffer with nothing else", async (t) => {
-  expect(await findSharedBuffers(t.boat, t.other)).toEqual([]);
+  expect(await findSharedBuffers(t.boat, t.other, (name) => name !== loop)).toEqual([]);
+});
+
+test("the bytes of a message from a loop share their buffer with nothing else", async (t) => {
+  t.newFeature("kept messages");
+  expect(await findSharedBuffers(t.boat, t.other, (name) => name === loop)).toEqual([]);
 });
 
 test("the fields of a lock survive a spread, and a log shows its token", async (t) => {

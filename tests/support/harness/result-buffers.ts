@@ -187,9 +187,13 @@ async function until(boat: Boat, isDone: () => boolean): Promise<void> {
 const sizes = [0, 3, 600, 20_000];
 
 /** Runs all trials with two clients of an empty store or namespace. Returns what went wrong. */
-export async function findSharedBuffers(first: Boat, second: Boat): Promise<string[]> {
+export async function findSharedBuffers(
+  first: Boat,
+  second: Boat,
+  selects = (_name: string): boolean => true,
+): Promise<string[]> {
   const faults: string[] = [];
-  for (const [name, run] of Object.entries(trials)) {
+  for (const [name, run] of Object.entries(trials).filter(([name]) => selects(name))) {
     for (const size of sizes) {
       const text = "0123456789".repeat(size).slice(0, size);
       const value = new TextEncoder().encode(text);
