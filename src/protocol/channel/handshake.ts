@@ -13,7 +13,7 @@
  *    f4 unknown    u48 channel ID
  *
  * Bit 1 of the features announces the ticket of a named key (named-keys.ts). The role is then
- * "reader". The other bits are sent as zeros, and ignored.
+ * "reader". Bit 0 is always set (`streamsBit`). The other bits are sent as zeros, and ignored.
  */
 
 import { bytesEqual, emptyBytes, encodeUtf8, toBinaryString } from "../../base/bytes.ts";
@@ -54,6 +54,12 @@ export const codes = {
 } as const;
 
 export const namedKeyBit = 2;
+
+/**
+ * Without this bit, a follower before 0.12.0 votes for this node but accepts none of its entries. One
+ * new node could then stop a cluster whose majority is that old.
+ */
+export const streamsBit = 1;
 
 /** The role that a handshake names if the initiator uses a named key. */
 export const roleOfNamedKeys: Role = "reader";
@@ -110,9 +116,10 @@ export function encodeHello(hello: {
   bytes.set(hello.nonce, handshakeAt + 1);
   const keys = hello.keys.slice(0, acceptedSecretsMax);
   for (const [at, { id }] of keys.entries()) writeU32(bytes, keyIdsAt + 4 * at, id);
+  bytes[helloFeaturesAt] = streamsBit;
   const keyInfo = keys[0]?.keyInfo;
   if (keyInfo !== undefined) {
-    bytes[helloFeaturesAt] = namedKeyBit;
+    bytes[helloFeaturesAt]! |= namedKeyBit;
     bytes.set(ticketOf(keyInfo), helloTicketAt);
   }
   return bytes;

@@ -4,9 +4,9 @@
  *
  *    f9 initiate  u8 role, u8 features, 16 nonce, 16 cookie, 32 ticket or zeros,
  *                 48 first Noise message with an empty payload
- *    fa respond   u48 channel ID, 49 second Noise message with the payload u8 unused,
+ *    fa respond   u48 channel ID, 49 second Noise message with the payload u8 features,
  *                 16 MAC over all preceding bytes
- *    fb confirm   an ordinary datagram on the channel: u8 unused, u16 node, u48 incarnation
+ *    fb confirm   an ordinary datagram on the channel: u8 features, u16 node, u48 incarnation
  *    fc           Like fb, followed by the description of a named key.
  *
  * - The pre-shared key is HMAC-SHA-256(role key or named key, "rusty-boat noise key, version 1").
@@ -49,6 +49,7 @@ import {
   keyInfoBytes,
   namedKeyBit,
   nonceBytes,
+  streamsBit,
   writeEndpoint,
 } from "./handshake.ts";
 import {
@@ -148,7 +149,7 @@ export function writeRespond(
   const { me, key } = responder;
   const noise = respondToNoise(secretsOf(key, me, initiate), initiate.subarray(firstMessageAt));
   if (noise === null) return null;
-  const finished = noise.finish(newEphemeralKey(), Uint8Array.of(0));
+  const finished = noise.finish(newEphemeralKey(), Uint8Array.of(streamsBit));
   if (finished === null) return null;
   const bytes = handshakeMessage(codes.respond, respondBytes);
   writeU48(bytes, handshakeAt, channelIdOf(initiate.subarray(cookieAt)));
@@ -162,6 +163,7 @@ export function encodeConfirm(introduction: Introduction): {
   readonly body: Uint8Array;
 } {
   const body = new Uint8Array(keyInfoAt);
+  body[0] = streamsBit;
   writeU16(body, 1, introduction.node);
   writeU48(body, 3, introduction.incarnation);
   const { keyInfo } = introduction;

@@ -186,6 +186,12 @@ for (const [name, version, warning] of [
         cluster.start(3, executable);
         await logs(cluster, 3, warning);
         await expectToWrite();
+        if (version !== "0.4.0") {
+          await eventually("node 3 leads", async () =>
+            (await cluster.run(old, "cluster", "transfer", "3")).exit === 0 ? true : null,
+          );
+          await expectToWrite();
+        }
         for (const id of [1, 2]) {
           await cluster.stop(id, "SIGKILL");
           cluster.start(id, old);
