@@ -113,7 +113,7 @@ describe.skipIf(lacks("Go and the module github.com/flynn/noise", built.kind ===
         node.receive(bytes(fields, await go("write", "")));
         const respond = node.sent.pop();
         expect(respond).toEqual(withMac(respond.subarray(0, -16)));
-        expect(await go("read", respond.subarray(10, -16))).toEqual(bytes("00"));
+        expect(await go("read", respond.subarray(10, -16))).toEqual(bytes("01"));
         const id = cookie.subarray(0, 6);
         node.receive(await seal(id, confirm, 1, bytes("00", "0200", "090000000000")));
         expect(await unseal(accepted, node.sent.pop())).toEqual(bytes(""));
@@ -147,7 +147,7 @@ describe.skipIf(lacks("Go and the module github.com/flynn/noise", built.kind ===
         expect(await go("read", initiate.subarray(-48))).toEqual(bytes(""));
         const id = cookie.subarray(0, 6);
         node.receive(withMac(bytes("524201fa", id, await go("write", "00"))));
-        expect(await unseal(confirm, node.sent[0])).toEqual(bytes("00", "0100", "070000000000"));
+        expect(await unseal(confirm, node.sent[0])).toEqual(bytes("01", "0100", "070000000000"));
         expect(await unseal(heartbeat, node.sent[1])).toEqual(bytes("2a"));
         await exchangeHeartbeats(node, id);
       }
