@@ -43,7 +43,7 @@ export const canKeep = (channelKey: string): boolean =>
 export const keptPrefixOf = (channelKey: string): string =>
   cachesPrefix + channelKey.slice(channelsPrefix.length) + nameEndMark;
 
-/** Returns true if a key is under the `keptPrefixOf` of any channel. */
+/** Returns true if a key is under the `keptPrefixOf` of any channel. It is also true for a tag key. */
 export const isKeptKey = (key: string): boolean => isCacheKey(key) && key.includes(nameEndMark);
 
 /** Returns the name of the channel that has this kept key. */

@@ -1,6 +1,6 @@
 /**
  * Repeats the revalidations that could not reach the cluster. Next.js answers a route handler's request
- * without waiting for them, so nobody else would, and the old pages would return after the outage.
+ * without waiting for them. Without a retry, the old pages would return after the outage.
  */
 import type { Boat } from "../../library/boat.ts";
 import { TimeoutError } from "../../library/errors.ts";

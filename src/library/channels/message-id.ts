@@ -16,7 +16,7 @@ export type MessageId = {
   readonly origin: string;
 };
 
-/** @internal `pin` is that of a request which has been answered. */
+/** @internal `pin` must come from a request that has been answered. */
 export const originOf = (pin: StorePin, channelKey: string): string =>
   crc32OfText(`${pin.store?.id ?? noStore} ${channelKey}`).toString(36);
 

@@ -75,7 +75,7 @@ function createTypedEntry<T>(entry: Entry, validated: SchemaResult<T> | null): T
 
 /**
  * The hidden property that an entry's getters read. All entries share these getters, because V8
- * stores an object with getters of its own as a hash table, which is larger and slower to create.
+ * stores an object with its own getters as a hash table, which is larger and slower to create.
  */
 const contents = Symbol("contents");
 

@@ -2,7 +2,7 @@
  * Stores messages as cache entries (operations/kept-messages.ts), so that a channel's kept messages
  * are always its newest, with none missing between them. Three rules ensure this:
  *
- * - An entry's TTL ends no earlier than that of the channel's previous entry.
+ * - An entry never expires before the channel's previous entry.
  * - Eviction takes the oldest write first (space/eviction.ts).
  * - If an entry cannot be stored, the channel's older entries are deleted.
  *

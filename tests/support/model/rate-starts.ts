@@ -1,5 +1,5 @@
 /**
- * Checks a queue's `rate` against the times at which handlers start, not those of the claims. In each
+ * Checks a queue's `rate` against the handlers' start times, not the claims' times. In each
  * round, one worker prefetches quick jobs and starts some of them late. A second worker then uses
  * all the capacity that the window frees.
  */
