@@ -7,6 +7,7 @@
  * backup process notice that the recipients have changed since a file was written.
  */
 import { setImmediate as nextTurn } from "node:timers/promises";
+import type { Recipient } from "age-encryption";
 import { emptyBytes } from "../../base/bytes.ts";
 import { errorMessage } from "../../base/error.ts";
 import { DamagedBackupError } from "../backup-file.ts";
@@ -26,13 +27,27 @@ const headerBytesMax = 1 << 20;
 /** Decrypted bytes are joined to this size, so that the decoder rarely has to copy a block twice. */
 const joinedBytes = 512 << 10;
 
+/**
+ * Returns one recipient that writes all the stanzas of the header. The library takes a recipient
+ * with an unknown stanza for a post-quantum key, and refuses it beside a classic key, so the
+ * fingerprint cannot be a recipient of its own.
+ */
+function headerRecipient({ age, recipients, fingerprint }: BackupKey): Recipient {
+  // The library does not export the classes of its recipients, so an `Encrypter` creates them.
+  const parser = new age.Encrypter();
+  for (const recipient of recipients) parser.addRecipient(recipient);
+  const parsed: readonly Recipient[] = Reflect.get(parser, "recipients");
+  return {
+    async wrapFileKey(fileKey) {
+      const stanzas = await Promise.all(parsed.map((one) => one.wrapFileKey(fileKey)));
+      return [...stanzas.flat(), new age.Stanza([fingerprintStanza, fingerprint], emptyBytes)];
+    },
+  };
+}
+
 export async function* encrypt(key: BackupKey, chunks: Chunks): AsyncGenerator<Uint8Array> {
-  const { Encrypter, Stanza } = key.age;
-  const encrypter = new Encrypter();
-  for (const recipient of key.recipients) encrypter.addRecipient(recipient);
-  encrypter.addRecipient({
-    wrapFileKey: () => [new Stanza([fingerprintStanza, key.fingerprint], emptyBytes)],
-  });
+  const encrypter = new key.age.Encrypter();
+  encrypter.addRecipient(headerRecipient(key));
   await using input = new Input(chunks);
   yield* await encrypter.encrypt(input.stream);
 }
