@@ -87,7 +87,7 @@ export const topics: readonly Topic[] = [
     file: "queues",
     title: "Managing queues",
     introduction:
-      "Inspect, pause and limit a queue, cancel jobs, and retry or discard failed jobs (the dead-letter list). See also [Queue problems](../../operations/queues.md).",
+      "Inspect, pause and limit a queue, cancel jobs, and retry or discard failed jobs (the dead-letter list). For an introduction, see [the guide](../../guides/managing-queues.md).",
     names: words(`
       Boat.queues Queue.get Queue.list Queue.counts Queue.summary Queue.groups Queue.pause
       Queue.resume Queue.setLimits Queue.limits Queue.cancel Queue.failed Queue.retry Queue.discard

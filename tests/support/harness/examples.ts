@@ -26,6 +26,7 @@ export const libraryPages = [
   "guides/fencing.md",
   "guides/leases.md",
   "guides/jobs.md",
+  "guides/managing-queues.md",
   "guides/schedules.md",
   "guides/job-failures.md",
   "patterns/reminder.md",

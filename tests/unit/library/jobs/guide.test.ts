@@ -6,6 +6,7 @@ import { gate, requestsOf, times, useBench } from "../recipe-support.ts";
 
 const t = useBench();
 const examples = await examplesIn("patterns/coalescing.md", "guides/job-failures.md");
+const managing = await examplesIn("guides/managing-queues.md");
 const AsyncFunction = (async () => undefined).constructor;
 
 /**
@@ -114,8 +115,22 @@ test("the recipe for snoozing holds back a customer's jobs, and uses no attempts
   );
 });
 
+test.each(["hooks", "calls", "reports"])(
+  "the example that manages the queue %s prints what its comments say",
+  async (queue) => {
+    const code = managing.find((one) => one.includes(`const ${queue} = `));
+    const body = new Bun.Transpiler({ loader: "ts" }).transformSync(code);
+    const lines = [];
+    const log = (...values) => lines.push(values.join(" "));
+    await AsyncFunction("boat", "console", body)(t.boat, { log });
+    const comments = [...code.matchAll(/^console\.log.* \/\/ (.*)$/gm)].map(([, text]) => text);
+    expect(lines).toEqual(comments);
+    expect(lines).not.toBeEmpty();
+  },
+);
+
 test("the admin page shows the newest jobs and the total, at a cost that does not grow", async () => {
-  const code = (await examplesIn("guides/jobs.md")).find((one) => one.includes("const shop = "));
+  const code = managing.find((one) => one.includes("const shop = "));
   const body = new Bun.Transpiler({ loader: "ts" }).transformSync(code);
   let page = [];
   const show = () =>
