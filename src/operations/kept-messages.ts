@@ -18,6 +18,8 @@ import { channelEnd, channelsPrefix, isChannelKey } from "./channel-keys.ts";
 import { type KeyVersion, type LeaseId, noLease } from "./command.ts";
 
 const nameEndMark = "\xff";
+/** A tag key has the same mark, but after a colon (cache-tags.ts). */
+const prefixEnd = channelEnd + nameEndMark;
 const revisionDigits = 12;
 const countDigits = 3;
 const suffixPattern = /^[0-9a-f]{15}$/;
@@ -43,8 +45,8 @@ export const canKeep = (channelKey: string): boolean =>
 export const keptPrefixOf = (channelKey: string): string =>
   cachesPrefix + channelKey.slice(channelsPrefix.length) + nameEndMark;
 
-/** Returns true if a key is under the `keptPrefixOf` of any channel. It is also true for a tag key. */
-export const isKeptKey = (key: string): boolean => isCacheKey(key) && key.includes(nameEndMark);
+/** Returns true if a key is under the `keptPrefixOf` of any channel. */
+export const isKeptKey = (key: string): boolean => isCacheKey(key) && key.includes(prefixEnd);
 
 /** Returns the name of the channel that has this kept key. */
 export const channelOfKeptKey = (key: string): string =>

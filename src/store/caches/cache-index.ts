@@ -9,7 +9,7 @@ import { KeysByAge } from "../keys/keys-by-age.ts";
 
 export class CacheIndex {
   entries = 0;
-  /** How many of the entries belong to channels (operations/kept-messages.ts) or are tag keys. */
+  /** How many of the entries belong to channels (operations/kept-messages.ts). */
   keptEntries = 0;
   keyLengths = 0;
   valueLengths = 0;

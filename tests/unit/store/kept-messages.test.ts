@@ -75,6 +75,7 @@ test.each([
 test("a plain message searches no keys once the store has no kept messages", () => {
   const bench = new SessionStore();
   bench.write(put("~boat-cache/a/:entry", 1));
+  bench.write(put("~boat-cache/a/:\xfftag", 1));
   bench.write(publish("a", 100));
   bench.write({ kind: "delete-range", prefix: prefixOf("a"), from: "", to: "" });
   const search = spyOn(bench.store.keys, "readableKeysBefore");
