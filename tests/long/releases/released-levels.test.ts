@@ -25,6 +25,7 @@ import { EtcdJson } from "../../support/harness/etcd-json.ts";
 import { queueKeyKinds } from "../../support/harness/level-3-data.ts";
 import { groupIndexKeyKinds, level4QueueKeyKinds } from "../../support/harness/level-4-data.ts";
 import { level5QueueKeyKinds } from "../../support/harness/level-5-data.ts";
+import { expectTagsAndKeptMessages } from "../../support/harness/level-12-data.ts";
 import { freePorts } from "../../support/harness/ports.ts";
 import {
   buildExecutable,
@@ -224,6 +225,7 @@ describe.each(oldestAndNewest(recordings))("the files written by $release", (sto
         hasRevisions: true,
       });
       await expectApplicationToContinue(boat, "first", level);
+      if (level >= 12) await expectTagsAndKeptMessages(boat, "first");
     }
     {
       await using boat = await open({ data });
