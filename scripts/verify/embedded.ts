@@ -204,7 +204,7 @@ const checks: Readonly<Record<string, (place: Place) => Promise<unknown>>> = {
     assert.match(third.text, /snapshot/);
     assert.match(await command(`client export ${target(1)}`).output(), /large\/3/);
     assert.equal(await third.exit("SIGTERM"), 0);
-    const snapshot = readdirSync(join(folder, "n3")).find((name) => name.endsWith(".snap"));
+    const snapshot = readdirSync(join(folder, "n3")).find((name) => name.endsWith(".snapshot"));
     const file = join(folder, "n3", snapshot!);
     writeFileSync(file, readFileSync(file).fill(255, 5000, 5010));
     await hold(options(3)).printed(/^refused [\w-]+-damaged/m);

@@ -63,6 +63,9 @@ export const questionsLevel: FeatureLevel = featureLevel(12);
 /** The first level at which cache entries can have tags. */
 export const tagsLevel: FeatureLevel = featureLevel(12);
 
+/** The first level at which a snapshot's file name ends in `.snapshot` instead of `.snap`. */
+export const snapshotExtensionLevel: FeatureLevel = featureLevel(12);
+
 /**
  * The lowest level at which this release serves clients. A leader that finds the cluster below it
  * raises the level first, so clients need no code for lower levels.

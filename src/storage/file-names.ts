@@ -9,10 +9,12 @@
  * segment. To keep the names unique and sorted, the newer segment is then named with the older
  * segment's number plus one. The segment header records the real index.
  *
- * A snapshot is `node1.<index>.snap`, named after the index of its last entry. It has a temporary
- * name while it is being written or received.
+ * A snapshot is `node1.<index>.snapshot`, named after the index of its last entry. It has a
+ * temporary name while it is being written or received.
  */
-import { isNodeId, type NodeId } from "../base/ids.ts";
+import { type FeatureLevel, isNodeId, type NodeId } from "../base/ids.ts";
+import { snapshotExtensionLevel } from "../machine/feature-level.ts";
+import type { SnapshotId } from "../raft/types.ts";
 
 const numberDigits = 15;
 
@@ -26,8 +28,32 @@ export const temporarySegmentName = (node: NodeId): string => `node${node}.log.n
 export const closedSegmentName = (node: NodeId, number: number): string =>
   `node${node}.${number.toString().padStart(numberDigits, "0")}.log`;
 
-export const snapshotName = (node: NodeId, index: number): string =>
-  `node${node}.${index.toString().padStart(numberDigits, "0")}.snap`;
+export type SnapshotExtension = "snapshot" | "snap";
+
+/**
+ * Returns the extension for a snapshot of a state at `level`. `jest --updateSnapshot` deletes every
+ * `.snap` file in a project that has no matching test, so only the levels that an earlier release
+ * may have to open use that extension.
+ */
+export const snapshotExtensionAt = (level: FeatureLevel): SnapshotExtension =>
+  level >= snapshotExtensionLevel ? "snapshot" : "snap";
+
+/** Identifies a snapshot and its file. */
+export type StoredSnapshotId = SnapshotId & { readonly extension: SnapshotExtension };
+
+const snapshotStem = (node: NodeId, index: number): string =>
+  `node${node}.${index.toString().padStart(numberDigits, "0")}`;
+
+export const snapshotName = (
+  node: NodeId,
+  { last, extension }: Pick<StoredSnapshotId, "last" | "extension">,
+): string => `${snapshotStem(node, last.index)}.${extension}`;
+
+/** Matches a snapshot's name. The groups are the node, the index and any temporary suffix. */
+const snapshotPattern = /^node(\d+)\.(\d{15})\.snap(?:shot)?(\.new|\.part)?$/;
+
+/** Returns true if a name or path has the extension of a complete snapshot. */
+export const hasSnapshotExtension = (name: string): boolean => /\.snap(?:shot)?$/.test(name);
 
 /**
  * Returns the name that a snapshot has while it is being written or received. It is renamed once it
@@ -37,19 +63,16 @@ export const temporarySnapshotName = (
   node: NodeId,
   index: number,
   origin: "made" | "received",
-): string => `${snapshotName(node, index)}.${origin === "made" ? "new" : "part"}`;
+): string => `${snapshotStem(node, index)}.snap.${origin === "made" ? "new" : "part"}`;
 
 /** Returns the names of a node's snapshots, both complete and temporary. */
 export const snapshotNames = (node: NodeId, names: readonly string[]): readonly string[] =>
-  names.filter((name) => {
-    const match = /^node(\d+)\.\d{15}\.snap(\.new|\.part)?$/.exec(name);
-    return match !== null && Number(match[1]) === node;
-  });
+  names.filter((name) => Number(snapshotPattern.exec(name)?.[1]) === node);
 
 /** Returns the log index in a complete snapshot's name, or null for any other name. */
 export function parseSnapshotName(name: string): number | null {
-  const match = /^node\d+\.(\d{15})\.snap$/.exec(name);
-  return match === null ? null : Number(match[1]);
+  const match = snapshotPattern.exec(name);
+  return match === null || match[3] !== undefined ? null : Number(match[2]);
 }
 
 /** Returns the names of a node's complete snapshots, oldest first. */
@@ -78,11 +101,14 @@ export const findRescuedSegment = (node: NodeId, names: readonly string[]): stri
 
 /** `cluster recover` takes the index from the snapshot's header, so any index in the name will do. */
 export const loneSnapshotAdvice =
-  "for a node's snapshot, copy it into an empty folder as node1.000000000000001.snap, and run `rusty-boat cluster recover --data FOLDER --from 1 --out recovered`";
+  "for a node's snapshot, copy it into an empty folder as node1.000000000000001.snapshot, and run `rusty-boat cluster recover --data FOLDER --from 1 --out recovered`";
 
 /** Returns the node of each complete snapshot. */
 export const snapshotNodes = (names: readonly string[]): readonly NodeId[] =>
-  names.map((name) => Number(/^node(\d+)\.\d{15}\.snap$/.exec(name)?.[1])).filter(isNodeId);
+  names
+    .filter(hasSnapshotExtension)
+    .map((name) => Number(snapshotPattern.exec(name)?.[1]))
+    .filter(isNodeId);
 
 export const rescuedNodes = (names: readonly string[]): readonly NodeId[] =>
   names.map((name) => Number(/^node(\d+)\.rescued(\.new)?$/.exec(name)?.[1])).filter(isNodeId);

@@ -6,14 +6,8 @@
  * records. The reader therefore rejects an inconsistent record even if its checksum is valid.
  */
 import { indexAfter, type LogIndex, maxIndex, type NodeId } from "../base/ids.ts";
-import type {
-  Configuration,
-  Entry,
-  EntryId,
-  HardState,
-  SnapshotId,
-  SnapshotMetadata,
-} from "../raft/types.ts";
+import type { Configuration, Entry, EntryId, HardState, SnapshotMetadata } from "../raft/types.ts";
+import type { StoredSnapshotId } from "./file-names.ts";
 import type { BatchHeader, SegmentHeader, SnapshotRecord } from "./record.ts";
 
 /** The ways in which a record can be inconsistent with the records before it. */
@@ -64,7 +58,7 @@ export class JournalState {
   /** The number of times that earlier entries have been overwritten in the current segment. */
   overwrittenCount = 0;
   /** The active snapshot, from which the node restarts, or null if there is none. */
-  snapshot: SnapshotId | null;
+  snapshot: StoredSnapshotId | null;
   /** The configurations in the log, oldest first, so the last one is current. Never empty. */
   #configurations: readonly LoggedConfiguration[];
 

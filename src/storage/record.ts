@@ -14,8 +14,8 @@
  *    8       payload, padded with zeros to a multiple of 8
  *
  * HEADER (kind 1) identifies the journal and repeats the state that results from all earlier files,
- * so that each file can be read on its own and old files can be removed. The version is 2 if there
- * is an active snapshot, and 1 otherwise.
+ * so that each file can be read on its own and old files can be removed. The version is 1 without an
+ * active snapshot, 2 if its file ends in .snap, and 3 if it ends in .snapshot.
  *    0  8 bytes  "RUSTBOAT"
  *    8  u16  format version. The frame and the bytes up to here are the same in all versions.
  *   10  u16  node
@@ -31,9 +31,9 @@
  *   60  u48  open count (as in a batch header)
  *   66  u16  number of known peers
  *   68  u16  length of the current configuration
- *   70       version 2 only: the active snapshot, as in a snapshot record (u48 index, u48 term,
+ *   70       from version 2: the active snapshot, as in a snapshot record (u48 index, u48 term,
  *            u48 length, u32 checksum)
- *   70 (92 in version 2)
+ *   70 (92 from version 2)
  *            for each peer, in ascending node order: u16 node, u48 incarnation
  *            then the configuration (protocol/entry.ts)
  *
@@ -72,15 +72,16 @@
  *    0  u16  node
  *    2  u48  incarnation
  *
- * SNAPSHOT (kind 6) states that the file node<n>.<index>.snap is durable and replaces the log up to
- * its last entry (snapshot.ts).
+ * SNAPSHOT (kind 6) states that a snapshot's file is durable and replaces the log up to its last
+ * entry (snapshot.ts).
  *    0  u48  index of the last included entry
  *    6  u48  term of that entry
  *   12  u48  length of the file
  *   18  u32  checksum of its last block
  *   22  u8   0: the log contains that entry and is kept
  *            1: it does not, so it is discarded and restarts after the snapshot
- *   23  u8   0
+ *   23  u8   the extension of the file's name: 0 for .snap, 1 for .snapshot. A release that knows
+ *            only .snap thus reports a newer format, instead of a missing file.
  *   24       configuration as of that entry (protocol/entry.ts)
  *
  * A record is valid if its checksum matches, its kind is known, and its payload is well formed for
@@ -107,6 +108,7 @@ import {
   writeConfiguration,
 } from "../protocol/entry.ts";
 import type { Configuration, Entry, EntryId, HardState, SnapshotId } from "../raft/types.ts";
+import type { SnapshotExtension, StoredSnapshotId } from "./file-names.ts";
 
 export const frameBytes = 8;
 export const recordAlignment = 8;
@@ -140,7 +142,7 @@ export type BatchHeader = {
  */
 export type SnapshotRecord = {
   readonly kind: "snapshot";
-  readonly id: SnapshotId;
+  readonly id: StoredSnapshotId;
   readonly log: "kept" | "discarded";
   readonly configuration: Configuration;
 };
@@ -311,7 +313,7 @@ export function writeSnapshotRecord(target: Uint8Array, at: number, record: Snap
   writeFrame(target, at, { kind: recordKinds.snapshot, payloadBytes });
   writeSnapshotId(target, payload, record.id);
   target[payload + snapshotIdBytes] = record.log === "kept" ? 0 : 1;
-  target[payload + snapshotIdBytes + 1] = 0;
+  target[payload + snapshotIdBytes + 1] = record.id.extension === "snapshot" ? 1 : 0;
   // Limit the view to this payload, because the bytes after it belong to the next records in the
   // batch.
   const fields = target.subarray(payload + snapshotHeaderBytes, payload + payloadBytes);
@@ -324,13 +326,12 @@ function readSnapshotRecord(
   end: number,
 ): SnapshotRecord | null {
   if (end - payload < snapshotHeaderBytes) return null;
-  const id = readSnapshotId(bytes, payload);
+  const extension = bytes[payload + snapshotIdBytes + 1];
+  const id = readSnapshotId(bytes, payload, extension === 1 ? "snapshot" : "snap");
   const log = bytes[payload + snapshotIdBytes];
   const configuration = readConfiguration(bytes, payload + snapshotHeaderBytes, end);
-  if (id === null || configuration === null || bytes[payload + snapshotIdBytes + 1] !== 0) {
-    return null;
-  }
-  if (log !== 0 && log !== 1) return null;
+  if (id === null || configuration === null) return null;
+  if ((log !== 0 && log !== 1) || (extension !== 0 && extension !== 1)) return null;
   return { kind: "snapshot", id, log: log === 0 ? "kept" : "discarded", configuration };
 }
 
@@ -342,11 +343,15 @@ function writeSnapshotId(target: Uint8Array, at: number, id: SnapshotId): void {
 }
 
 /** Decodes a snapshot ID. Returns null if the index is 0, which means there is no snapshot. */
-function readSnapshotId(bytes: Uint8Array, at: number): SnapshotId | null {
+function readSnapshotId(
+  bytes: Uint8Array,
+  at: number,
+  extension: SnapshotExtension,
+): StoredSnapshotId | null {
   const index = readU48(bytes, at);
   if (index === 0) return null;
   const last = { index: logIndex(index), term: term(readU48(bytes, at + 6)) };
-  return { last, bytes: readU48(bytes, at + 12), checksum: readU32(bytes, at + 18) };
+  return { last, bytes: readU48(bytes, at + 12), checksum: readU32(bytes, at + 18), extension };
 }
 
 /**
@@ -418,9 +423,10 @@ function writePeerFields(
 
 /**
  * The segment format versions. Each segment header uses the lowest version that can represent its
- * contents, so that older releases can read the segment.
+ * contents, so that older releases can read the segment. With a snapshot, the version depends on
+ * the extension of its file.
  */
-export const segmentVersions = { withoutSnapshot: 1, withSnapshot: 2 } as const;
+export const segmentVersions = { withoutSnapshot: 1, snap: 2, snapshot: 3 } as const;
 
 /**
  * Identifies the node that owns a journal. `cluster` and `incarnation` are less than 2^48, and 0
@@ -444,7 +450,7 @@ export type SegmentHeader = {
   readonly hardState: HardState;
   readonly commitIndex: LogIndex;
   readonly openCount: number;
-  readonly snapshot: SnapshotId | null;
+  readonly snapshot: StoredSnapshotId | null;
   readonly peers: ReadonlyMap<NodeId, number>;
   readonly configuration: Configuration;
 };
@@ -468,11 +474,7 @@ export function encodeSegmentHeader(header: Omit<SegmentHeader, "kind" | "versio
   writeFrame(record, 0, { kind: recordKinds.header, payloadBytes });
   const payload = record.subarray(frameBytes);
   payload.set(magic);
-  writeU16(
-    payload,
-    8,
-    snapshot === null ? segmentVersions.withoutSnapshot : segmentVersions.withSnapshot,
-  );
+  writeU16(payload, 8, segmentVersions[snapshot?.extension ?? "withoutSnapshot"]);
   writeU16(payload, 10, header.identity.node);
   writeU48(payload, 12, header.identity.cluster);
   writeU48(payload, 18, header.identity.incarnation);
@@ -515,11 +517,12 @@ export function readSegmentHeader(
   const payload = bytes.subarray(payloadAt, end);
   if (!magic.every((byte, at) => payload[at] === byte)) return "not-a-header";
   const version = readU16(payload, 8);
-  if (version < segmentVersions.withoutSnapshot || version > segmentVersions.withSnapshot) {
+  if (version < segmentVersions.withoutSnapshot || version > segmentVersions.snapshot) {
     return "unknown-version";
   }
   const node = readU16(payload, 10);
-  const hasSnapshot = version === segmentVersions.withSnapshot;
+  const hasSnapshot = version !== segmentVersions.withoutSnapshot;
+  const extension = version === segmentVersions.snapshot ? "snapshot" : "snap";
   const peersAt = hasSnapshot ? snapshotAt + snapshotIdBytes : snapshotAt;
   const configurationAt = peersAt + peerBytes * readU16(payload, 66);
   const fits = configurationAt + readU16(payload, 68) === payload.length;
@@ -537,7 +540,7 @@ export function readSegmentHeader(
     hardState: readHardState(payload, 46),
     commitIndex: logIndex(readU48(payload, 54)),
     openCount: readU48(payload, 60),
-    snapshot: hasSnapshot ? readSnapshotId(payload, snapshotAt) : null,
+    snapshot: hasSnapshot ? readSnapshotId(payload, snapshotAt, extension) : null,
     peers,
     configuration,
   };

@@ -45,6 +45,11 @@ import { type SectionBlock, sectionKindMin } from "../machine/state-machine.ts";
 import { configurationBytes, readConfiguration, writeConfiguration } from "../protocol/entry.ts";
 import type { SnapshotId, SnapshotMetadata } from "../raft/types.ts";
 import {
+  type SnapshotExtension,
+  type StoredSnapshotId,
+  snapshotExtensionAt,
+} from "./file-names.ts";
+import {
   computeChecksum,
   frameBytes,
   payloadBytesAt,
@@ -86,6 +91,7 @@ export const isSnapshotStart = (bytes: Uint8Array): boolean =>
  */
 export class SnapshotEncoder {
   readonly #last: SnapshotHeader["last"];
+  readonly #extension: SnapshotExtension;
   #blocks = 0;
   #bytes = 0;
   #previousChecksum = 0;
@@ -96,6 +102,7 @@ export class SnapshotEncoder {
   constructor(header: SnapshotHeader) {
     this.#last = header.last;
     const { level = firstLevel } = header;
+    this.#extension = snapshotExtensionAt(level);
     const hasLevel = level > firstLevel;
     const configurationAt = configurationOffset(hasLevel);
     const payload = new Uint8Array(configurationAt + configurationBytes(header.configuration));
@@ -127,12 +134,13 @@ export class SnapshotEncoder {
   }
 
   /** Returns the snapshot's ID. It is valid only after `end()` has been called. */
-  id(): SnapshotId {
+  id(): StoredSnapshotId {
     const { index, term: lastTerm } = this.#last;
     return {
       last: { index, term: lastTerm },
       bytes: this.#bytes,
       checksum: this.#previousChecksum,
+      extension: this.#extension,
     };
   }
 
@@ -174,7 +182,7 @@ export class SnapshotEncoder {
 export function encodeSnapshot(
   header: SnapshotHeader,
   sections: SectionReader,
-): { readonly id: SnapshotId; readonly bytes: Uint8Array } {
+): { readonly id: StoredSnapshotId; readonly bytes: Uint8Array } {
   const encoder = new SnapshotEncoder(header);
   for (let block = sections.next(); block !== null; block = sections.next()) encoder.section(block);
   encoder.end();
@@ -346,7 +354,7 @@ export type LoadedSnapshot<Content> =
   | {
       readonly kind: "loaded";
       readonly header: SnapshotHeader;
-      readonly id: SnapshotId;
+      readonly id: StoredSnapshotId;
       readonly content: Content;
     }
   | SnapshotLoadFailure;
@@ -418,7 +426,8 @@ export class SnapshotLoader<Content> {
     }
     const content = this.#sections?.finish() ?? null;
     if (content === null) return { kind: "invalid", offset, reason: "malformed" };
-    return { kind: "loaded", header, id: this.#id, content };
+    const extension = snapshotExtensionAt(header.level ?? firstLevel);
+    return { kind: "loaded", header, id: { ...this.#id, extension }, content };
   }
 
   #addPart(part: SnapshotPart): void {

@@ -24,7 +24,7 @@ import { OperatorError } from "../base/error.ts";
 import type { NodeId } from "../base/ids.ts";
 import { isLessUpToDate } from "../raft/log.ts";
 import { memberIds } from "../raft/membership.ts";
-import type { EntryId, SnapshotId, SnapshotMetadata } from "../raft/types.ts";
+import type { EntryId, SnapshotMetadata } from "../raft/types.ts";
 import { confirmedSource } from "../storage/confirmed-reads.ts";
 import { checkNotCopied } from "../storage/copy-detection.ts";
 import {
@@ -34,6 +34,7 @@ import {
 } from "../storage/disaster-recovery.ts";
 import type { Disk } from "../storage/disk.ts";
 import { unrecoverableReasons } from "../storage/errors.ts";
+import type { StoredSnapshotId } from "../storage/file-names.ts";
 import { encodeSnapshot, loadSnapshot } from "../storage/snapshot.ts";
 import { restoreStore, storeSections } from "../store/snapshot-sections.ts";
 import type { Store } from "../store/store.ts";
@@ -81,7 +82,7 @@ export type ConversionOptions = {
 
 /** The contents of `converted.snap`. */
 type ClusterState = {
-  readonly id: SnapshotId;
+  readonly id: StoredSnapshotId;
   readonly header: SnapshotMetadata & { readonly cluster: number };
   readonly bytes: Uint8Array;
   readonly keys: number;

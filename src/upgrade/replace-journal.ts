@@ -10,7 +10,7 @@ import { assert } from "../base/assert.ts";
 import { emptyBytes } from "../base/bytes.ts";
 import { type NodeId, noIndex, noTerm } from "../base/ids.ts";
 import { emptyConfiguration } from "../raft/membership.ts";
-import type { Configuration, SnapshotId } from "../raft/types.ts";
+import type { Configuration } from "../raft/types.ts";
 import { confirmedSource } from "../storage/confirmed-reads.ts";
 import { checkNotCopied, recordLocation } from "../storage/copy-detection.ts";
 import type { Disk } from "../storage/disk.ts";
@@ -20,6 +20,7 @@ import {
   locationFileName,
   locationFileNumbers,
   repairedSegmentName,
+  type StoredSnapshotId,
   snapshotName,
   snapshotNames,
   temporaryLocationFileName,
@@ -36,7 +37,7 @@ export type NewJournal = Pick<
 > & {
   /** The snapshot that the new journal starts from, or null if its log is empty. */
   readonly snapshot: {
-    readonly id: SnapshotId;
+    readonly id: StoredSnapshotId;
     readonly configuration: Configuration;
     readonly bytes: Uint8Array;
   } | null;
@@ -90,7 +91,7 @@ export function finishReplacement(disk: Disk, node: NodeId): void {
   if (snapshot === null || disk.list().includes(convertedSnapshotName(node)))
     removeAll(disk, snapshotNames(node, disk.list()));
   if (snapshot !== null && disk.list().includes(convertedSnapshotName(node)))
-    disk.rename(convertedSnapshotName(node), snapshotName(node, snapshot.last.index));
+    disk.rename(convertedSnapshotName(node), snapshotName(node, snapshot));
   removeAll(disk, segmentNames(node, disk.list()));
   disk.rename(complete, activeSegmentName(node));
   disk.syncFolder();

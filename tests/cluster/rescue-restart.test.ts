@@ -203,7 +203,7 @@ posixTest(
     const { data, run, recover } = createPlace();
     await loseEmbedded(data, "saved");
     const recovered = await recover(await refusalOf(data));
-    removeLogs(recovered, /\.(log|snap)$/);
+    removeLogs(recovered, /\.(log|snapshot)$/);
     await run("rusty-boat node --id 1 --data recovered --insecure", 6);
   },
 );

@@ -217,7 +217,7 @@ for (const seed of times(sweep({ sample: 2, whole: 16 }), (at) => 1 + at))
     const changes = seed % 4 < 2 ? {} : { snapshotEntries: 9 };
     const { random, folder, nodes, keys, write } = await startFilled(size, { seed, ...changes });
     for (let round = 0; round < 2; round++) {
-      for (const name of namesIn(folder, /\d{15}\.(log|snap)$|location-/))
+      for (const name of namesIn(folder, /\d{15}\.(log|snapshot)$|location-/))
         if (random.below(3) === 0) rmSync(join(folder, name));
       await write(1 + random.below(4));
     }
@@ -232,19 +232,19 @@ test("an idle node replaces a segment, and then the new snapshot and its locatio
   await eventually("the folder is repaired", () => warnings[1] ?? null);
   expect(warnings[0]).toContain(`${segments[1]} for its next start, but the file was deleted`);
   expect(namesIn(folder, /\d{15}\.log$/)[0]).toBe(segments[2]);
-  for (const name of namesIn(folder, /\.snap$|location-/)) truncateSync(join(folder, name));
+  for (const name of namesIn(folder, /\.snapshot$|location-/)) truncateSync(join(folder, name));
   await stopAll(nodes);
-  expect(warnings[2]).toContain(".snap for its next start, but the file was truncated");
+  expect(warnings[2]).toContain(".snapshot for its next start, but the file was truncated");
   expect(await startAndListKeys(folder, 1)).toEqual(keys);
 });
 
 test("a node replaces a snapshot that was cut in half, and starts again", async () => {
   const { folder, nodes, keys } = await startFilled(1, { snapshotEntries: 9 });
-  await eventually("a snapshot exists", () => namesIn(folder, /\.snap$/)[0] ?? null);
+  await eventually("a snapshot exists", () => namesIn(folder, /\.snapshot$/)[0] ?? null);
   await stopAll(nodes);
   const [node] = start(folder, 1);
   await node.listening;
-  const file = join(folder, namesIn(folder, /\.snap$/)[0]);
+  const file = join(folder, namesIn(folder, /\.snapshot$/)[0]);
   truncateSync(file, statSync(file).size >> 1);
   await node.stop();
   expect(warnings[0]).toContain(`${file} for its next start, but the file was truncated`);

@@ -5,7 +5,7 @@
 import { existsSync, readdirSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { nodeId } from "../../../src/base/ids.ts";
-import { snapshotName, snapshotNames } from "../../../src/storage/file-names.ts";
+import { completeSnapshotNames, snapshotNames } from "../../../src/storage/file-names.ts";
 import { usualBasePort, usualLoad } from "../../shared/cluster.ts";
 import { prepareGoProgram } from "../../shared/go-programs.ts";
 import type { Child, Conditions, Host, Traffic } from "../../shared/hosts.ts";
@@ -191,8 +191,9 @@ class Transfers {
    */
   async #transfer(status: Status, onEnd?: () => void): Promise<Transfer> {
     const { network, cluster } = this.#testbed;
-    const { leader, nodes } = status;
-    const file = snapshotName(nodeId(leader), nodes.find(({ id }) => id === leader)!.snapshot);
+    const { leader } = status;
+    const names = readdirSync(cluster.folderOf(leader));
+    const file = completeSnapshotNames(nodeId(leader), names).at(-1)!;
     const totalBytes = statSync(join(cluster.folderOf(leader), file)).size;
     const id = this.#nextId++;
     const before = await this.#sample(id);

@@ -383,8 +383,8 @@ export class RepairingReplica {
       this.#countInvalidAnswer();
       return;
     }
-    const { metadata } = must(receiver.content, "the snapshot is complete");
-    this.#fetched = { id, metadata, bytes: chunks };
+    const { id: storedId, metadata } = must(receiver.content, "the snapshot is complete");
+    this.#fetched = { id: storedId, metadata, bytes: chunks };
     this.#salvage.log.rebaseOnSnapshot(metadata.last);
     this.counters.add("repair-snapshots");
     this.#onProgress(from);

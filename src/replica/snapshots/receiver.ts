@@ -7,6 +7,7 @@ import type { FeatureLevel } from "../../base/ids.ts";
 import { firstLevel } from "../../machine/feature-level.ts";
 import type { Restore } from "../../machine/state-machine.ts";
 import type { SnapshotId, SnapshotMetadata } from "../../raft/types.ts";
+import type { StoredSnapshotId } from "../../storage/file-names.ts";
 import { SnapshotLoader } from "../../storage/snapshot.ts";
 
 /**
@@ -20,6 +21,7 @@ export class SnapshotReceiver<Machine = unknown> {
   receivedBytes = 0;
   /** The decoded snapshot, or null until it has been received in full. */
   content: {
+    readonly id: StoredSnapshotId;
     readonly metadata: SnapshotMetadata;
     readonly machine: Machine;
     readonly level: FeatureLevel;
@@ -60,7 +62,8 @@ export class SnapshotReceiver<Machine = unknown> {
     const loaded = this.#loader.finish(this.id);
     if (loaded.kind === "invalid" || loaded.header.cluster !== this.#cluster) return "invalid";
     const { last, time, configuration, level = firstLevel } = loaded.header;
-    this.content = { metadata: { last, time, configuration }, machine: loaded.content, level };
+    const metadata = { last, time, configuration };
+    this.content = { id: loaded.id, metadata, machine: loaded.content, level };
     return "complete";
   }
 }

@@ -1,25 +1,25 @@
 /** Settings and limits for snapshots, and helpers for naming, writing and reading their files. */
-import { assert } from "../../base/assert.ts";
+import { assert, must } from "../../base/assert.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { SnapshotId, SnapshotMetadata } from "../../raft/types.ts";
+import type { SnapshotMetadata } from "../../raft/types.ts";
 import type { DiskEffect, FileRead } from "../../storage/disk.ts";
-import { snapshotName } from "../../storage/file-names.ts";
+import { type StoredSnapshotId, snapshotName } from "../../storage/file-names.ts";
 import { type CostRule, defaultCostRule } from "./cost-policy.ts";
 
 export type SnapshotFile = {
-  readonly id: SnapshotId;
+  readonly id: StoredSnapshotId;
   readonly metadata: SnapshotMetadata;
   readonly file: string;
 };
 
 export const snapshotFile = (
   me: NodeId,
-  id: SnapshotId,
+  id: StoredSnapshotId,
   metadata: SnapshotMetadata,
 ): SnapshotFile => ({
   id,
   metadata,
-  file: snapshotName(me, id.last.index),
+  file: snapshotName(me, id),
 });
 
 export type SnapshotSettings = {
@@ -173,19 +173,16 @@ export class TemporaryFile {
    */
   state: "open" | "complete" | "synced" | "renamed" | "durable" | "discarded" | "removed" = "open";
   #name: string;
-  readonly #finalName: string;
+  /** Set by `finish`, because the name of a received snapshot depends on its contents. */
+  #finalName: string | null = null;
   readonly #nextOperationId: () => number;
   #effects: DiskEffect[];
   #unsyncedBytes = 0;
   /** The fsync in flight, and the file's state when that fsync started. */
   #sync: { readonly operationId: number; readonly state: TemporaryFile["state"] } | null = null;
 
-  constructor(
-    names: { readonly temporary: string; readonly final: string },
-    nextOperationId: () => number,
-  ) {
-    this.#name = names.temporary;
-    this.#finalName = names.final;
+  constructor(temporaryName: string, nextOperationId: () => number) {
+    this.#name = temporaryName;
     this.#nextOperationId = nextOperationId;
     this.#effects = [{ kind: "create", file: this.#name, bytes: new Uint8Array(0) }];
   }
@@ -201,7 +198,8 @@ export class TemporaryFile {
     return this.#sync === null || this.#unsyncedBytes < snapshotLimits.syncBytes;
   }
 
-  finish(): void {
+  finish(finalName: string): void {
+    this.#finalName = finalName;
     this.state = "complete";
   }
 
@@ -234,8 +232,9 @@ export class TemporaryFile {
       this.#unsyncedBytes = 0;
       this.#effects.push({ kind: "sync", file: this.#name, operationId: this.#beginSync() });
     } else if (state === "synced") {
-      this.#effects.push({ kind: "rename", from: this.#name, to: this.#finalName });
-      this.#name = this.#finalName;
+      const to = must(this.#finalName, "a complete file has a final name");
+      this.#effects.push({ kind: "rename", from: this.#name, to });
+      this.#name = to;
       this.state = "renamed";
       this.#effects.push({ kind: "sync-folder", operationId: this.#beginSync() });
     } else if (state === "discarded") {

@@ -7,7 +7,7 @@ import {
   noDeadline,
   noIndex,
 } from "../../base/ids.ts";
-import type { SnapshotId } from "../../raft/types.ts";
+import { type StoredSnapshotId, snapshotExtensionAt } from "../../storage/file-names.ts";
 import type { Journal } from "../../storage/journal.ts";
 import type { Applier } from "../applier.ts";
 import { CostPolicy } from "./cost-policy.ts";
@@ -26,13 +26,15 @@ export type SnapshotReason =
   | RequestReason
   /** Replaying the log would cost more than writing a snapshot (cost-policy.ts). */
   | "cost"
+  /** The active snapshot's file has the extension of a lower feature level (file-names.ts). */
+  | "extension"
   /** The log has grown by `everyEntries` entries, or by `everyBytes` bytes. */
   | "entries"
   | "bytes";
 
 type SnapshotPolicyOptions = {
   readonly settings: Pick<SnapshotSettings, "everyEntries" | "everyBytes" | "costRule">;
-  readonly applier: Pick<Applier, "applied" | "machine">;
+  readonly applier: Pick<Applier, "applied" | "level" | "machine">;
   readonly journal: Pick<Journal, "bytesWritten">;
   /** Size of the snapshot found at startup, and of the log entries that follow it. */
   readonly snapshotBytes: number;
@@ -67,7 +69,7 @@ export class SnapshotPolicy {
   }
 
   /** Returns why a snapshot is due after the `active` one, or null if none is due. */
-  reason(active: SnapshotId | undefined): SnapshotReason | null {
+  reason(active: StoredSnapshotId | undefined): SnapshotReason | null {
     const { settings, applier, journal } = this.#options;
     const last = active?.last.index ?? noIndex;
     const entries = entryCount(last, applier.applied);
@@ -77,6 +79,9 @@ export class SnapshotPolicy {
     const cost = this.#cost;
     const isDue = costs !== undefined && cost?.postponedUntil === noDeadline && cost.isDue(costs);
     if (isDue && this.#options.hasDiskRoom()) return "cost";
+    const isOutdated =
+      active?.extension === "snap" && snapshotExtensionAt(applier.level) !== "snap";
+    if (isOutdated && this.#options.hasDiskRoom()) return "extension";
     const bytes = journal.bytesWritten - this.#journalBytesAtSnapshot;
     // Do not rewrite a large store after only a few changes (dissertation 5.1.2).
     const activeBytes = active?.bytes ?? 0;
@@ -93,7 +98,7 @@ export class SnapshotPolicy {
   }
 
   /** Whether a requested snapshot would be newer than the `active` one. */
-  hasRequest(active: SnapshotId | undefined): boolean {
+  hasRequest(active: StoredSnapshotId | undefined): boolean {
     return this.#requestedIndex > (active?.last.index ?? noIndex);
   }
 

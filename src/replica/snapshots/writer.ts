@@ -49,9 +49,8 @@ export class SnapshotWriter {
     this.#sections = machine.snapshot(settings.blockBytes);
     this.#sliceBytes = settings.sliceBytes;
     this.#sliceBytesMax = settings.sliceBytesMax;
-    const { index } = metadata.last;
-    const temporary = temporarySnapshotName(me, index, "made");
-    this.file = new TemporaryFile({ temporary, final: snapshotName(me, index) }, nextOperationId);
+    const temporary = temporarySnapshotName(me, metadata.last.index, "made");
+    this.file = new TemporaryFile(temporary, nextOperationId);
     this.#nextSliceAt = now;
   }
 
@@ -107,7 +106,7 @@ export class SnapshotWriter {
       if (block?.bytes.length === 0) end -= this.#sliceBytes;
       if (block !== null) continue;
       file.append(encoder.drain());
-      return file.finish();
+      return file.finish(snapshotName(this.#me, encoder.id()));
     }
     file.append(encoder.drain());
   }

@@ -39,9 +39,7 @@ const install = (name: string, program = name.replace(/@.*/, "")): string | null
   return lacks(`${name} from npm`, success) ? null : join(folder, "node_modules", ".bin", program);
 };
 
-// As docs/guides/testing.md advises, Jest ignores the folders that hold a node's snapshots.
-const jestConfig = { modulePathIgnorePatterns: ["<rootDir>/buffers-"] };
-writeFileSync(join(folder, "package.json"), JSON.stringify({ type: "module", jest: jestConfig }));
+writeFileSync(join(folder, "package.json"), '{ "type": "module" }');
 const node = lacksProgram("node") ? null : Bun.which("node");
 const vitest = node === null ? null : install("vitest@5.1.2");
 const jest = node === null ? null : install("jest@30.5.2");

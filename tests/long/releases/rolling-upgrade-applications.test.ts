@@ -156,7 +156,9 @@ describe.skipIf(lacksRelease(lastRelease))("a cluster running the last release",
   const lastSnapshot = (id: number): number =>
     Math.max(
       0,
-      ...readdirSync(cluster.dataOf(id)).map((name) => +(/\.(\d+)\.snap$/.exec(name)?.[1] ?? 0)),
+      ...readdirSync(cluster.dataOf(id)).map(
+        (name) => +(/\.(\d+)\.snap(shot)?$/.exec(name)?.[1] ?? 0),
+      ),
     );
 
   test("can be upgraded while applications of both releases are running", async () => {

@@ -3,7 +3,7 @@
  * happens next to an even older release (docs/reference/compatibility.md).
  */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
-import { readFileSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { buildRelease, lastRelease, type Release } from "../../../scripts/shared/releases.ts";
 import { connect } from "../../../src/index.ts";
@@ -152,6 +152,37 @@ describe.skipIf(lacksRelease(lastRelease))("next to the last release", () => {
       await cluster.stopAll();
     },
   );
+
+  // `jest --updateSnapshot` deletes the .snap files in a project.
+  test("snapshots end in .snap only for as long as the last release can open them", async () => {
+    const cluster = mixedCluster(await freePorts(), ["--snapshot-every", "50"], [1]);
+    clusters.push(cluster);
+    const { url, secretFile } = cluster;
+    const snapshots = () => readdirSync(cluster.dataOf(1)).filter((name) => name.includes(".snap"));
+    const hasOnly = (name: RegExp) =>
+      eventually(`the snapshot matches ${name}`, () => name.test(snapshots().join()) || null);
+    cluster.start(1, releases.old.executable);
+    await cluster.caughtUp(1);
+    await using boat = await connect({ nodes: url, secretFile, timeoutMs: 30_000 });
+    const switchTo = async ({ executable }): Promise<void> => {
+      await cluster.stop(1);
+      await cluster.restart(1, executable);
+    };
+    await switchTo(releases.new);
+    for (let count = 0; count < 60; count++) await boat.increment("count");
+    await hasOnly(/^node1\.\d+\.snap$/);
+    await switchTo(releases.old);
+    expect(await boat.increment("count")).toBe(61);
+
+    await switchTo(releases.new);
+    expect((await cluster.upgrade()).exit).toBe(0);
+    await hasOnly(/^node1\.\d+\.snapshot$/);
+    await cluster.stop(1);
+    cluster.start(1, releases.old.executable);
+    await logs(cluster, 1, /use the version of rusty-boat that wrote the file/);
+    await switchTo(releases.new);
+    expect(await boat.increment("count")).toBe(62);
+  });
 });
 
 for (const [name, version, warning] of [

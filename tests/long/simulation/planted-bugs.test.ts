@@ -323,7 +323,7 @@ test("an idle server may delay removing an obsolete snapshot, but must remove it
     const tamper: Tamper = ({ servers: [server], cluster: { clock } }) => {
       const { id, disk } = must(server, "a cluster has servers");
       for (const index of [1, 2]) {
-        const name = snapshotName(id, index);
+        const name = snapshotName(id, { last: { index }, extension: "snapshot" });
         clock.scheduleAt(millis(checkedAt - 1), () => disk.create(name, new Uint8Array(0)));
         clock.scheduleAt(millis(checkedAt + keptMs), () => disk.remove(name));
       }

@@ -186,7 +186,9 @@ const clusterSteps: readonly Step[] = [
   "cluster logs 1 --lines 1",
   ({ folder, values }) =>
     eventually("a snapshot", () => {
-      const name = readdirSync(join(folder, "data")).find((name) => /^node1\..*\.snap$/.test(name));
+      const name = readdirSync(join(folder, "data")).find((name) =>
+        /^node1\..*\.snap(shot)?$/.test(name),
+      );
       values["snapshotFile"] = `data/${name}`;
       return name ?? null;
     }),

@@ -123,7 +123,7 @@ export class LogWriter {
     const last = { index, term: lastTerm };
     const header = { last, time, configuration: this.#members, cluster: this.#options.cluster };
     const { id, bytes } = encodeSnapshot(header, storeSections(replay.store));
-    const file = snapshotName(node, index);
+    const file = snapshotName(node, id);
     const temporary = temporarySnapshotName(node, index, "made");
     this.disk.create(temporary, bytes);
     this.disk.sync(temporary);

@@ -36,6 +36,8 @@ describe("a claim for deleting a data folder", () => {
     "node1.location-7",
     "node1.location.new",
     "node12.000000000000042.snap",
+    "node12.000000000000042.snapshot",
+    "node12.000000000000042.snapshot.damaged-1",
     "node12.location-70",
     "cluster.json",
     "cluster.txt",

@@ -153,7 +153,9 @@ describe("a repairing server fetches", () => {
       stage.startRepairing(2);
       stage.waitUntilRepaired(2);
       expect(logOf(stage.server(2))).toContain("a snapshot up to entry");
-      expect(disk.list().some((one) => one.endsWith(".snap.damaged-1"))).toBe(how === "damaged");
+      expect(disk.list().some((one) => one.endsWith(".snapshot.damaged-1"))).toBe(
+        how === "damaged",
+      );
       stage.waitUntilEqual();
     }
   });

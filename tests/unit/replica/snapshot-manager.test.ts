@@ -414,7 +414,7 @@ describe("cleanup", () => {
 
   test("that is triggered again removes nothing until the previous removal is durable", () => {
     const server = new Server().take(10);
-    server.pinnedUntil.set(snapshotName(me, 10), 100);
+    server.pinnedUntil.set(snapshotName(me, { last: { index: 10 }, extension: "snap" }), 100);
     server.closeSegment(12);
     server.take(20).turn(100);
     expect(server.files).toEqual(["10.snap", "20.snap"]);
@@ -428,7 +428,9 @@ describe("cleanup", () => {
 
   test("removes a snapshot that a peer was fetching once its pin expires", () => {
     const server = new Server();
-    server.pinnedUntil.set(snapshotName(me, 10), 100).set(snapshotName(me, 20), 300);
+    server.pinnedUntil
+      .set(snapshotName(me, { last: { index: 10 }, extension: "snap" }), 100)
+      .set(snapshotName(me, { last: { index: 20 }, extension: "snap" }), 300);
     server.take(10).take(20).take(30);
     expect(server.wakesInMs).toBe(100);
     server.turn(100);

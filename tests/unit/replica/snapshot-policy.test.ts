@@ -11,6 +11,7 @@ function server({
   bytes = 0,
   appliedUs = 0,
   hasDiskRoom = true,
+  level = 12,
   costs = null,
   applier = null,
 }) {
@@ -18,6 +19,7 @@ function server({
     settings: { everyEntries: 100, everyBytes: 1000, costRule: defaultCostRule },
     applier: applier ?? {
       applied,
+      level,
       machine: { costs: costs ?? { appliedUs, snapshotUs: () => 5000 } },
     },
     journal: { bytesWritten: 0 },
@@ -36,6 +38,15 @@ test.each([
   [{ applied: 10, bytes: 1000, appliedUs: 100_000 }, null],
 ])("with %j, the reason is %p", (state, reason) => {
   expect(server(state).reason(active)).toBe(reason);
+});
+
+test.each([
+  ["snap", { level: 11 }, null],
+  ["snap", { level: 12 }, "extension"],
+  ["snap", { level: 12, hasDiskRoom: false }, null],
+  ["snapshot", { level: 12 }, null],
+])("after a .%s file and with %j, the reason is %p", (extension, state, reason) => {
+  expect(server(state).reason({ ...active, extension })).toBe(reason);
 });
 
 test.each(["request", "shutdown"])(

@@ -116,7 +116,7 @@ test("after installing a snapshot, a follower catches up from the log even if th
   expect(snapshotOf(leader)).toBeGreaterThan(sent + every);
   trio.until(() => appliedOf(follower) === appliedOf(leader));
   expect(installs(follower)).toBe(1);
-  trio.until(() => leader.disk.list().filter((name) => name.endsWith(".snap")).length === 1);
+  trio.until(() => leader.disk.list().filter((name) => name.endsWith(".snapshot")).length === 1);
 });
 
 test("a follower that makes no progress does not prevent log compaction indefinitely [slow]", () => {
@@ -198,7 +198,7 @@ test("after many snapshots, only the newest snapshot and the segments after it r
   trio.cluster.clock.advance(1000);
   const { disk } = trio.leader;
   const files = disk.list();
-  expect(files.filter((name) => name.endsWith(".snap"))).toHaveLength(1);
+  expect(files.filter((name) => name.endsWith(".snapshot"))).toHaveLength(1);
   expect(files.length, files.join()).toBeLessThan(5);
 });
 

@@ -14,8 +14,7 @@ const kinds = (effects: readonly DiskEffect[]): readonly string[] =>
   );
 
 describe("a temporary file", () => {
-  const newFile = (): TemporaryFile =>
-    new TemporaryFile({ temporary: "n.snap.new", final: "n.snap" }, operationIds());
+  const newFile = (): TemporaryFile => new TemporaryFile("n.snap.new", operationIds());
 
   test("is synced every few megabytes, not after every write", () => {
     const file = newFile();
@@ -31,7 +30,7 @@ describe("a temporary file", () => {
     file.append(new Uint8Array(snapshotLimits.syncBytes));
     expect(kinds(file.drainDiskEffects())).toEqual(["create", "append", "sync 1"]);
     file.append(new Uint8Array(1));
-    file.finish();
+    file.finish("n.snap");
     expect(kinds(file.drainDiskEffects())).toEqual(["append"]);
     file.onSynced(1);
     expect(file.state).toBe("complete");
@@ -65,7 +64,7 @@ describe("a temporary file", () => {
 
   test("that is discarded after it was renamed is removed under its final name", () => {
     const file = newFile();
-    file.finish();
+    file.finish("n.snap");
     file.drainDiskEffects();
     file.onSynced(1);
     file.drainDiskEffects();
@@ -76,7 +75,7 @@ describe("a temporary file", () => {
 
   test("that is discarded during an fsync is removed only after that fsync completes", () => {
     const file = newFile();
-    file.finish();
+    file.finish("n.snap");
     expect(kinds(file.drainDiskEffects())).toEqual(["create", "sync 1"]);
     file.discard();
     expect(kinds(file.drainDiskEffects())).toEqual([]);

@@ -211,7 +211,7 @@ describe("a recovered journal for a new cluster", () => {
     const last = { index: logIndex(9), term: term(3) };
     const header = { last, time: millis(9), configuration: five, cluster };
     bench.disk.create(
-      snapshotName(nodeId(1), 9),
+      snapshotName(nodeId(1), { last: { index: 9 }, extension: "snap" }),
       encodeSnapshot(header, storeSections(createStore())).bytes,
     );
     const { recovered } = rewritten(bench.disk);

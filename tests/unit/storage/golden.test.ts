@@ -19,9 +19,13 @@ import { WriteBatch } from "../../../src/storage/journal.ts";
 import {
   batchHeaderRecordBytes,
   encodeSegmentHeader,
+  frameBytes,
+  readBodyRecord,
   type SegmentHeader,
+  snapshotPayloadBytes,
   writeBatchHeader,
   writeChecksums,
+  writeSnapshotRecord,
 } from "../../../src/storage/record.ts";
 import { type JournalRecord, RecordReader } from "../../../src/storage/record-reader.ts";
 import { SnapshotEncoder } from "../../../src/storage/snapshot.ts";
@@ -171,7 +175,7 @@ const expected: readonly Golden[] = [
   },
   {
     name: "snapshot",
-    sexp: '(snapshot (offset 400) (id (last (index 2) (term 1)) (bytes 152) (checksum 1273713249)) (log "kept") (members (voters 1 2 3) (outgoing) (learners)))',
+    sexp: '(snapshot (offset 400) (id (last (index 2) (term 1)) (bytes 152) (checksum 1273713249) (extension "snap")) (log "kept") (members (voters 1 2 3) (outgoing) (learners)))',
     hex:
       "2d668b7c240000060200000000000100000000009800000000006152eb4b000003000000000001000200" +
       "030000000000",
@@ -181,7 +185,7 @@ const expected: readonly Golden[] = [
 /** The header of the second segment, which refers to an active snapshot. */
 const laterHeader: Golden = {
   name: "header",
-  sexp: '(header (offset 0) (term 1) (voted-for 1) (version 2) (identity (node 1) (cluster "000000001234") (incarnation "00000000abcd")) (segment 2) (previous-checksum 24301) (previous (index 3) (term 1)) (commit-index 2) (open-count 1) (snapshot (last (index 2) (term 1)) (bytes 152) (checksum 1273713249)) (peers) (members (voters 1 2 3) (outgoing) (learners)))',
+  sexp: '(header (offset 0) (term 1) (voted-for 1) (version 2) (identity (node 1) (cluster "000000001234") (incarnation "00000000abcd")) (segment 2) (previous-checksum 24301) (previous (index 3) (term 1)) (commit-index 2) (open-count 1) (snapshot (last (index 2) (term 1)) (bytes 152) (checksum 1273713249) (extension "snap")) (peers) (members (voters 1 2 3) (outgoing) (learners)))',
   hex:
     "aa8bbe926800000152555354424f415402000100341200000000cdab00000000020000000000ed5e0000" +
     "030000000000010000000000010000000000010002000000000001000000000000000c00020000000000" +
@@ -202,6 +206,7 @@ const snapshotId = {
   last: { index: logIndex(2), term: term(1) },
   bytes: 152,
   checksum: 0x4beb5261,
+  extension: "snap",
 };
 
 function goldenSnapshot(): { readonly blocks: readonly string[]; readonly id: SnapshotId } {
@@ -222,7 +227,7 @@ function goldenSnapshot(): { readonly blocks: readonly string[]; readonly id: Sn
 }
 
 test("snapshot blocks match the golden bytes", () => {
-  const id = { last: snapshotId.last, bytes: 200, checksum: 0xf013aa8b };
+  const id = { last: snapshotId.last, bytes: 200, checksum: 0xf013aa8b, extension: "snap" };
   expect(goldenSnapshot()).toEqual({ blocks: snapshotBlocks, id });
 });
 
@@ -243,6 +248,21 @@ test("a header with an active snapshot uses version 2 and matches the golden byt
   if (read.kind !== "record") throw new Error(read.kind);
   const sexp = formatSexp(recordToSexp(read));
   expect({ name: "header", sexp, hex: bytes.toHex() }).toEqual(laterHeader);
+});
+
+test("a snapshot with the extension of level 12 makes a header version 3, and sets a byte of its record", () => {
+  const id = { ...snapshotId, extension: "snapshot" };
+  const bytes = encodeSegmentHeader({ ...header, snapshot: id });
+  const { record } = new RecordReader({ size: bytes.length, read: () => bytes }).next();
+  expect([record.version, record.snapshot]).toEqual([3, id]);
+
+  const written = { kind: "snapshot", id, log: "kept", configuration: three };
+  const body = new Uint8Array(frameBytes + snapshotPayloadBytes(written));
+  writeSnapshotRecord(body, 0, written);
+  const read = () => readBodyRecord(body, 6, { payload: frameBytes, end: body.length });
+  expect([body[frameBytes + 23], read()]).toEqual([1, written]);
+  body[frameBytes + 23] = 2;
+  expect(read()).toBeNull();
 });
 
 test("every kind of record matches the golden bytes", () => {

@@ -48,7 +48,7 @@ test.each(["fetched", "local"])(
   "a repaired journal and its %s snapshot survive a power cut",
   (origin) => {
     const disk = newDisk();
-    if (origin === "local") disk.create(snapshotName(me, base.index), bytes);
+    if (origin === "local") disk.create(snapshotName(me, id), bytes);
     installRepairedJournal(disk, {
       ...repaired(1),
       snapshot: { id, bytes: origin === "local" ? null : [bytes] },

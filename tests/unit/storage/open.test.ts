@@ -159,7 +159,7 @@ describe("a journal is rejected and left unchanged", () => {
   test("if it was written by a newer version", () => {
     const { disk } = new Workbench();
     const bytes = readAll(disk, active);
-    writeU16(bytes, frameBytes + 8, segmentVersions.withSnapshot + 1);
+    writeU16(bytes, frameBytes + 8, segmentVersions.snapshot + 1);
     const header = bytes.subarray(0, recordBytes(payloadBytesAt(bytes, 0)));
     writeChecksums(header, 0);
     put(disk, active, bytes);

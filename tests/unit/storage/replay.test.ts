@@ -113,7 +113,10 @@ test.each([null, 11, 50])(
   (unknown) => {
     const [once, twice] = [longJournal().disk, longJournal().disk];
     // With a second snapshot file, only a scan can tell which one is active.
-    twice.create(snapshotName(me, logIndex(5)), new Uint8Array(1));
+    twice.create(
+      snapshotName(me, { last: { index: logIndex(5) }, extension: "snap" }),
+      new Uint8Array(1),
+    );
     expect(reopen(once, unknown)).toEqual(reopen(twice, unknown));
   },
 );

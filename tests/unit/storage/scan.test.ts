@@ -38,7 +38,7 @@ import { cluster, me, newDisk, three } from "./workbench.ts";
 const id = (index: number, termNumber = 2) => ({ index: logIndex(index), term: term(termNumber) });
 const identity = { node: me, cluster, incarnation: 1 };
 const hardState = { term: term(2), votedFor: me };
-const snapshot = { last: id(3), bytes: 100, checksum: 1 };
+const snapshot = { last: id(3), bytes: 100, checksum: 1, extension: "snap" };
 const withLearner = (node: number): Configuration => ({ ...three, learners: [nodeId(node)] });
 
 /**
@@ -315,7 +315,7 @@ describe("salvage", () => {
       cluster: snapshotCluster,
     };
     disk.create(
-      snapshotName(me, logIndex(index)),
+      snapshotName(me, { last: { index }, extension: "snap" }),
       encodeSnapshot(header, storeSections(createStore())).bytes,
     );
     return disk;

@@ -194,11 +194,10 @@ export class Workbench {
     const last = { index, term: held?.term ?? this.#hardState.term };
     const configuration = log === "kept" ? configurationAt(index, this) : received;
     const end = { last, time: millis(1000 + index), configuration };
-    const file = snapshotName(me, index);
     const temporary = temporarySnapshotName(me, index, "made");
     const id = this.#write(temporary, end);
     this.disk.sync(temporary);
-    this.disk.rename(temporary, file);
+    this.disk.rename(temporary, snapshotName(me, id));
     this.disk.syncFolder();
     const before = this.snapshot;
     this.snapshot = end;
@@ -209,7 +208,7 @@ export class Workbench {
     if (index > this.commitIndex) this.commitIndex = index;
     this.journal.recordSnapshot(id, { log, configuration });
     this.#recorded();
-    const name = before === null ? null : snapshotName(me, before.last.index);
+    const name = before === null ? null : snapshotName(me, { ...id, last: before.last });
     this.#outdated = { at: this.states.length - 1, name };
   }
 

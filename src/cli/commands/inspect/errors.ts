@@ -215,6 +215,9 @@ export const mixedFileKindsError = (): OperatorError =>
     code: "conflicting-arguments",
     message: "cannot read logs and snapshots in one command",
     reason: "the flags have a different meaning for logs and for snapshots",
-    suggestions: [{ command: "inspect data/node*.log" }, { command: "inspect data/node*.snap" }],
+    suggestions: [
+      { command: "inspect data/node*.log" },
+      { command: "inspect data/node*.snapshot" },
+    ],
     exitCode: exitCodes.usage,
   });

@@ -7,7 +7,7 @@ import { must, unreachable } from "../../../base/assert.ts";
 import { exitCodes } from "../../../base/error.ts";
 import { idLimits } from "../../../base/ids.ts";
 import { DiskError } from "../../../storage/disk.ts";
-import { segmentRole } from "../../../storage/file-names.ts";
+import { hasSnapshotExtension, segmentRole } from "../../../storage/file-names.ts";
 import {
   countIn,
   filePath,
@@ -33,7 +33,7 @@ import { type LogFiles, openLogs, type SearchScope } from "./log-files.ts";
 import type { InspectPlan } from "./plan.ts";
 import { recordKinds, storageKinds } from "./selection.ts";
 import { printSideBySide } from "./side-by-side.ts";
-import { inspectSnapshots, isSnapshotPath } from "./snapshot.ts";
+import { inspectSnapshots } from "./snapshot.ts";
 import { showState } from "./state.ts";
 import { summarizeLogs } from "./summary.ts";
 import { verifyLogs } from "./verify.ts";
@@ -120,7 +120,7 @@ export const inspectCommand = command({
       const { key } = await loadKey(context, { file });
       return inspectBackups(plan, await pathsOfStore(rest, store), context, key);
     }
-    const snapshots = rest.filter(isSnapshotPath);
+    const snapshots = rest.filter(hasSnapshotExtension);
     if (snapshots.length > 0 && snapshots.length < rest.length) throw mixedFileKindsError();
     try {
       if (snapshots.length > 0) return await inspectSnapshots(plan, rest, context);

@@ -564,7 +564,7 @@ export function expectedSnapshot({ log, result }: LogScan): ExpectedSnapshot | n
   if (id === null || node === null) return null;
   return {
     id,
-    path: join(dirname(log.path), snapshotName(node, id.last.index)),
+    path: join(dirname(log.path), snapshotName(node, id)),
     pinned: log.pinned,
   };
 }

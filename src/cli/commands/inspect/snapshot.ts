@@ -1,5 +1,5 @@
 /**
- * Implements `inspect` for snapshot files such as `node1.000000000160000.snap`. The command can
+ * Implements `inspect` for snapshot files such as `node1.000000000160000.snapshot`. The command can
  * list the file's blocks, verify the file, print a summary, or print the saved state.
  */
 
@@ -23,8 +23,6 @@ import { PinnedFiles } from "./pinned-files.ts";
 import type { InspectPlan } from "./plan.ts";
 import { printState } from "./state.ts";
 import { countsOf, formatRows, identityRows } from "./summary.ts";
-
-export const isSnapshotPath = (path: string): boolean => path.endsWith(".snap");
 
 const chunkBytes = 1 << 20;
 

@@ -155,7 +155,7 @@ const releasedFolders = [
   "format-2-snapshots",
 ].map((folder) =>
   readdirSync(join(fixtures, folder))
-    .filter((name) => /^node1\..*(log|snap)$/.test(name))
+    .filter((name) => /^node1\..*(log|snap|snapshot)$/.test(name))
     .sort()
     .map((name) => [name, new Uint8Array(readFileSync(join(fixtures, folder, name)))] as const),
 );
@@ -214,7 +214,7 @@ export const journal: Target = {
       else {
         files.set(
           name,
-          damage(random, files.get(name)!, name.endsWith(".snap") ? "snapshot" : "journal"),
+          damage(random, files.get(name)!, /\.snap(shot)?$/.test(name) ? "snapshot" : "journal"),
         );
         if (!oneIn(random, 4)) chainSegments(files, name);
       }

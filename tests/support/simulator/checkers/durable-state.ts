@@ -5,13 +5,14 @@
 
 import { must } from "../../../../src/base/assert.ts";
 import { bytesEqual } from "../../../../src/base/bytes.ts";
-import { logIndex, type NodeId, noTerm, type Term } from "../../../../src/base/ids.ts";
+import { type NodeId, noTerm, type Term } from "../../../../src/base/ids.ts";
 import type { Entry, HardState } from "../../../../src/raft/types.ts";
 import type { SimDisk, SimFile } from "../../../../src/simulator/disk.ts";
 import type { SimServer } from "../../../../src/simulator/server.ts";
 import {
   activeSegmentName,
   closedSegmentNames,
+  parseSnapshotName,
   snapshotName,
 } from "../../../../src/storage/file-names.ts";
 import {
@@ -122,7 +123,7 @@ export class DurableState {
   checkRemoval(name: string): void {
     this.refresh();
     const id = this.#node;
-    if (name === snapshotName(id, logIndex(this.snapshotIndex)))
+    if (parseSnapshotName(name) === this.snapshotIndex)
       throw new Violation("I14", `n${id} removes ${name}, which its durable journal refers to`);
     if (closedSegmentNames(id, [name]).length === 0) return;
     const file = this.#disk.durableFiles.get(name);
@@ -237,7 +238,7 @@ export class DurableState {
   #applySnapshot({ id, log }: SnapshotRecord): void {
     const { index, term } = id.last;
     // A snapshot that has since been deleted was already checked when it was new.
-    if (this.#disk.durableFiles.has(snapshotName(this.#node, index)))
+    if (this.#disk.durableFiles.has(snapshotName(this.#node, id)))
       this.#safety.snapshots.check(this.#disk, this.#node, id);
     else if (this.#hasReadExistingFiles) {
       throw new Violation(

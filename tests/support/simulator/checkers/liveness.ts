@@ -20,7 +20,7 @@ import type { SimClock } from "../../../../src/simulator/clock.ts";
 import { pick } from "../../../../src/simulator/distributions.ts";
 import { dropOneWay } from "../../../../src/simulator/network.ts";
 import type { SimServer } from "../../../../src/simulator/server.ts";
-import { snapshotNames } from "../../../../src/storage/file-names.ts";
+import { completeSnapshotNames, snapshotNames } from "../../../../src/storage/file-names.ts";
 import { sample } from "../chance.ts";
 import type { FaultInjector } from "../faults/injector.ts";
 import { frozenClockRate } from "../plan.ts";
@@ -592,7 +592,7 @@ export function idleProblem({ id, disk, replica }: SimServer, absentCount: numbe
   if (replica === null) return "is down";
   const { snapshots, clientService, persister, state } = replica;
   const { taking, receiving } = snapshots.inProgress;
-  const complete = snapshotNames(id, disk.list()).filter((name) => name.endsWith(".snap"));
+  const complete = completeSnapshotNames(id, disk.list());
   const counts = {
     "pending reads": clientService.pendingReadCount,
     "queued writes": clientService.admission.writeCount - clientService.writes.pending.count,

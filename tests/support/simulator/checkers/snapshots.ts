@@ -6,9 +6,8 @@
 
 import type { NodeId } from "../../../../src/base/ids.ts";
 import type { Restore, StateMachine } from "../../../../src/machine/state-machine.ts";
-import type { SnapshotId } from "../../../../src/raft/types.ts";
 import type { SimDisk } from "../../../../src/simulator/disk.ts";
-import { snapshotName } from "../../../../src/storage/file-names.ts";
+import { type StoredSnapshotId, snapshotName } from "../../../../src/storage/file-names.ts";
 import { loadSnapshot } from "../../../../src/storage/snapshot.ts";
 import type { Coverage } from "../coverage.ts";
 import type { CommittedLog, MachineModel } from "./committed-log.ts";
@@ -34,13 +33,13 @@ export class SnapshotChecker {
   }
 
   /** Called when a durable journal record refers to the snapshot. */
-  check(disk: SimDisk, node: NodeId, id: SnapshotId): void {
+  check(disk: SimDisk, node: NodeId, id: StoredSnapshotId): void {
     const { index, term } = id.last;
     if (index > this.#safety.commitIndex || this.#safety.termAt(index) !== term) {
       const what = `n${node} has a snapshot up to entry ${index} of term ${term}`;
       throw new Violation("I17", `${what}, where ${this.#safety.commitIndex} are committed`);
     }
-    const file = disk.durableFiles.get(snapshotName(node, index));
+    const file = disk.durableFiles.get(snapshotName(node, id));
     if (file === undefined || file.durableSize !== id.bytes) {
       throw new Violation(
         "I17",
