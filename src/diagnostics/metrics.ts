@@ -272,13 +272,13 @@ export const metrics: readonly Metric[] = [
   {
     names: ["rusty_boat_window_counter_bytes"],
     type: "gauge",
-    help: "Size of the counters of the limiters' windows.",
+    help: "Size of the fixed-window counters of rate limiters.",
     samples: ({ status }) => status.windowCounters?.bytes ?? [],
   },
   {
     names: ["rusty_boat_window_counter_evictions_total"],
     type: "counter",
-    help: "Counters of the limiters' windows that this node has evicted since it loaded its store.",
+    help: "Fixed-window counters that this node has evicted since it loaded its store.",
     samples: ({ status }) => status.windowCounters?.evictions ?? [],
   },
   {
