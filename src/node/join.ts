@@ -195,6 +195,8 @@ async function retryUntilAnswered(
   changes: readonly ConfigurationChange[],
 ): Promise<Exclude<AdminResult, { kind: "timed-out" }> | null> {
   const { config, keys, replica, log, signal } = options;
+  const awaited =
+    changes[0]?.kind === "move" ? "the leader to confirm its address" : "the membership change";
   let reported = "";
   while (!signal.aborted) {
     const result = await runAdminRequest({
@@ -212,8 +214,7 @@ async function retryUntilAnswered(
     if (changes[0]?.kind === "promote" && isPromoted(config, replica.state))
       return { kind: "done" };
     const reason = result.reason ?? "no leader found";
-    if (reason !== reported)
-      log.info(`n${config.id} is waiting for the membership change: ${reason}`);
+    if (reason !== reported) log.info(`n${config.id} is waiting for ${awaited}: ${reason}`);
     reported = reason;
   }
   return null;

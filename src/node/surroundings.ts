@@ -38,8 +38,9 @@ export function warnIfOnlyOnLoopback(config: NodeConfig, log: Logger): void {
   // folder of an embedded node keeps its ID.
   const isDerived = clusterId === derivedClusterId(peers) && !isSealed(dataFolder, id);
   const keepId = isDerived ? ` --cluster-id ${formatClusterId(clusterId)}` : "";
+  const secret = config.secretFile === null ? "a secret and " : "";
   log.warn(
-    `n${id} runs in a container and listens only on loopback (${formatAddress(listen)}), so a published port or another container cannot reach it; to change that, give it a secret and --listen '${wanted}'${keepId}`,
+    `n${id} runs in a container and listens only on loopback (${formatAddress(listen)}), so a published port or another container cannot reach it; to change that, give it ${secret}--listen '${wanted}'${keepId}`,
   );
 }
 

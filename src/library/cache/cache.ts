@@ -73,7 +73,7 @@ export type GetOrLoadOptions = {
   readonly ttlMs: number;
   /**
    * Tags by which `invalidate` can remove a loaded value. `load` can add to this array while it
-   * runs. They require feature level 12.
+   * runs. Only the tags of the call that loads are stored. They require feature level 12.
    */
   readonly tags?: readonly string[];
   /**
@@ -266,7 +266,7 @@ export class Cache {
     await this.#delete(tagKey, options, atTagsLevel);
   }
 
-  /** Deletes an entry, and returns whether it existed. */
+  /** Deletes an entry. Returns whether it was stored, even if one of its tags was invalidated. */
   async delete(key: string, options: CallOptions = {}): Promise<boolean> {
     const call = "cache.delete";
     const storedKey = this.#storedKey(key, call);

@@ -11,9 +11,9 @@ import type { JobOffers } from "./job-offers.ts";
 /** Options for `dispose`. */
 export type DisposeOptions = {
   /**
-   * How long to wait for running jobs and earlier writes, in milliseconds. Default: 10 seconds for
-   * each. Setting this option also limits the rest of the shutdown to 4 more seconds. That limit does
-   * not apply if you omit the option.
+   * How long to wait for running jobs, lock callbacks and earlier writes, in milliseconds. Default:
+   * 10 seconds for the jobs, and 10 seconds or the client's longer timeout for the rest. Only if you
+   * set this option, the client closes at most 4 seconds later.
    */
   readonly timeoutMs?: number;
 };

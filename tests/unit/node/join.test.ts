@@ -116,3 +116,20 @@ test("a join request is retried until it succeeds, and the reason is logged when
     "member",
   ]);
 });
+
+test("a restarted member that finds no leader does not speak of a membership change", async () => {
+  const results = [{ kind: "timed-out", reason: null }, { kind: "done" }];
+  stub(nodeClients, "runAdminRequest", async () => results.shift());
+  const current = { voters: [1, 2, 3], outgoing: [], learners: [] };
+  const lines = [];
+  await updateMembership({
+    config: { id: 2, join: null, peers: new Map(), advertise: { host: "127.0.0.1", port: 1 } },
+    identity: {},
+    start: { isFirstStart: false, isLogEmpty: false },
+    replica: { cluster: 7, state: { membership: { current } } },
+    log: { info: (line) => lines.push(line) },
+    signal,
+    onMember: () => {},
+  });
+  expect(lines).toEqual(["n2 is waiting for the leader to confirm its address: no leader found"]);
+});

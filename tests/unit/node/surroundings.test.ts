@@ -47,6 +47,14 @@ test.each([
   expect(lines).toMatch(warns ? /^warn .*only on loopback.*--listen '\[::\]:7'$/ : /^$/);
 });
 
+test.each([
+  [null, "give it a secret and --listen"],
+  ["secret", "give it --listen"],
+])("with the secret file %p, the advice about loopback is to %s", (secretFile, advice) => {
+  const config = configOn("127.0.0.1", { secretFile });
+  expect(linesOf((log) => warnIfOnlyOnLoopback(config, log))).toContain(advice);
+});
+
 test("the advice about loopback keeps a cluster ID that was derived from the address", () => {
   const config = configOn("127.0.0.1");
   const [, id = ""] =
