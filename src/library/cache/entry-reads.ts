@@ -5,7 +5,7 @@
  * client keeps them.
  */
 
-import { type LogIndex, maxTime, noIndex, noRevision } from "../../base/ids.ts";
+import { addMs, type LogIndex, maxTime, noIndex, noRevision } from "../../base/ids.ts";
 import { cacheLevel } from "../../machine/feature-level.ts";
 import { cacheNameOf, cachePrefixOf } from "../../operations/cache-keys.ts";
 import { isUninvalidated } from "../../operations/cache-tags.ts";
@@ -50,9 +50,12 @@ function watchForOutages(calls: Calls): OutageGuard {
   const { clock, wait } = machine;
   const host = { clock, closed, wait, whenReconnected: reconnection.afterTimeout };
   const guard = new OutageGuard(host, outageTiming);
-  // The time before the call does not count, because an idle client has not asked for a leader.
-  calls.onFailed = (error, calledAt) =>
-    guard.onFailed(error, maxTime(calledAt, client.confirmedAt));
+  calls.onFailed = (error, calledAt) => {
+    // The time before the call does not count, because an idle client has not asked for a leader.
+    // Neither does the time in which this process was blocked, and could not receive an answer.
+    const askedAt = maxTime(calledAt, client.confirmedAt);
+    guard.onFailed(error, addMs(askedAt, client.blockedMsSince(askedAt)));
+  };
   return guard;
 }
 

@@ -90,6 +90,16 @@ test("the three seconds count from the leader's last answer, even if a call has 
   expect(await isSent()).toBe(true);
 });
 
+test("a timeout while the client's own process was blocked is no outage", async () => {
+  await cache().put("k", "old");
+  const failed = errorOf(cache().get("missing", { timeoutMs: 1000 }));
+  const put = failed.then(() => cache().put("k", "new"));
+  t.cluster.pause(t.boat);
+  await t.cluster.advance("4s");
+  t.cluster.resume(t.boat);
+  expect([(await failed).name, await put]).toEqual(["TimeoutError", true]);
+});
+
 test("a failover is no outage", async () => {
   await t.restart({ nodes: 3 });
   await cache().put("k", "1");
