@@ -42,6 +42,14 @@ export const commonFiles = {
   "app/static/page.js": `import { loadCached } from "../../lib/cached.js";
     import { show } from "../../lib/database.js";
     export default async () => <p>{show(await loadCached())}</p>;`,
+  "app/joining/page.js": `import { writeFileSync } from "node:fs";
+    import { loadCached } from "../../lib/cached.js";
+    import { show } from "../../lib/database.js";
+    export default async function Page() {
+      const loading = loadCached();
+      writeFileSync("joined", "");
+      return <p>{show(await loading)}</p>;
+    }`,
   "app/dynamic/page.js": `import { connection } from "next/server";
     import { Suspense } from "react";
     import { loadCached } from "../../lib/cached.js";

@@ -137,6 +137,24 @@ async function checkOvertakenRender(shop: Shop, [first, second]: Pair): Promise<
   }
 }
 
+/** Next.js gives the second page the result of the function that the first page has started. */
+async function checkJoinedFunction(shop: Shop, [first, second]: Pair): Promise<void> {
+  const { project } = shop;
+  await updateTag(first);
+  project.write({ hold: "" });
+  const leading = read(second, "/static");
+  await until(() => existsSync(join(project.folder, "held")), "a render of /static");
+  shop.raisePrice();
+  await updateTag(first);
+  project.remove("joined");
+  const joining = read(second, "/joining");
+  await until(() => existsSync(join(project.folder, "joined")), "a render of /joining");
+  project.remove("hold", "held");
+  await Promise.all([leading, joining]);
+  await untilShared([first, second], "/joining");
+  assert.equal((await read(first, "/joining")).price, shop.price);
+}
+
 async function checkOldRoutes(shop: Shop, pair: Pair): Promise<void> {
   const [first, second] = pair;
   assert.equal((await fetch(`${first.origin}/old/unlisted`)).status, 404);
@@ -198,6 +216,7 @@ async function checkCluster(shop: Shop, cluster: Cluster): Promise<void> {
   await shop.expectCurrent(old[0]);
   await checkRevalidations(shop, old);
   await checkOvertakenRender(shop, old);
+  await checkJoinedFunction(shop, old);
   await checkOldRoutes(shop, old);
   await checkProxy(old);
 
@@ -232,6 +251,7 @@ async function checkEmbedded(shop: Shop): Promise<void> {
   ]);
   await checkRevalidations(shop, pair);
   await checkOvertakenRender(shop, pair);
+  await checkJoinedFunction(shop, pair);
   expectNoErrors(pair);
 }
 

@@ -6,12 +6,13 @@
  * the entry `grace/TAG` exists, whose TTL is the revalidation's `expire`. Losing that entry causes a miss.
  */
 import { AsyncLocalStorage } from "node:async_hooks";
-import type { Millis } from "../../base/ids.ts";
+import { type Millis, noIndex } from "../../base/ids.ts";
 import type { Boat } from "../../library/boat.ts";
 import { limitedWarnings, warnOnce } from "../../library/warnings.ts";
 import { tagHeaderBytes, tagLimits } from "../../operations/cache-tags.ts";
 import { storeLimits } from "../../operations/command.ts";
 import { LateRevalidations } from "./late-revalidations.ts";
+import { oldestMarkIn, withoutMarks } from "./read-marks.ts";
 
 type Cache = ReturnType<Boat["cache"]>;
 type CacheLookup = Awaited<ReturnType<Cache["lookUp"]>>;
@@ -34,6 +35,7 @@ export type Lookup<Value> = {
   /** Null after a miss. */
   readonly value: Value | null;
   readonly isStale: boolean;
+  readonly index: CacheLookup["index"];
   readonly fill: Fill;
 };
 
@@ -46,7 +48,12 @@ const ttlMsMax = 30 * 86_400_000;
 const readableLengthMax = 256;
 const pendingFillsMax = 10_000;
 
-const unavailable: Lookup<never> = { value: null, isStale: false, fill: async () => false };
+const unavailable: Lookup<never> = {
+  value: null,
+  isStale: false,
+  index: () => noIndex,
+  fill: async () => false,
+};
 
 /**
  * @internal Next.js bundles the handler into middleware for the Edge runtime too, which must not import
@@ -149,12 +156,13 @@ export class SharedEntries {
   async #lookUp<Value>(key: string): Promise<Lookup<Value>> {
     const cache = this.#cache ?? (await this.#openForReader());
     if (cache === null) return unavailable;
-    const { entry, invalidatedTags, fill } = await cache.lookUp(key);
+    const { entry, invalidatedTags, index, fill } = await cache.lookUp(key);
     const isStale = invalidatedTags.length > 0;
     const canServe = entry !== null && (!isStale || (await areInGrace(cache, invalidatedTags)));
     return {
       value: canServe ? decode<Value>(entry.bytes) : null,
       isStale,
+      index,
       fill: this.#fillOf({ cache, key, fill, hasEntry: entry !== null }),
     };
   }
@@ -182,13 +190,13 @@ type FillTarget = {
 
 async function store({ cache, key, fill, hasEntry }: FillTarget, render: Render): Promise<boolean> {
   const bytes = nodeProcess().getBuiltinModule("node:v8").serialize(render.value);
-  const names = [...new Set(render.tags)].map(shorten);
+  const names = [...new Set(withoutMarks(render.tags))].map(shorten);
   const tags = names.flatMap((name) => [stalePrefix + name, expiredPrefix + name]);
   const ttlMs = ttlMsOf(render.expireSeconds);
   const fits =
     tags.length <= tagLimits.countMax &&
     tagHeaderBytes(tags) + bytes.length <= storeLimits.valueBytesMax;
-  if (fits && ttlMs > 0) return await fill(bytes, { tags, ttlMs });
+  if (fits && ttlMs > 0) return await fill(bytes, { tags, ttlMs }, oldestMarkIn(render.tags));
   if (!fits) {
     const limits = `at most ${storeLimits.valueBytesMax} bytes and ${tagLimits.countMax / 2} tags`;
     const text = `Next.js cannot cache ${key}, which has ${bytes.length} bytes and ${names.length} tags, so it is rendered for each request; an entry can have ${limits}`;

@@ -6,14 +6,15 @@
 import {
   addPending,
   type Durations,
-  type Fill,
+  type Lookup,
   now,
   type SharedEntries,
   shorten,
 } from "./entries.ts";
+import { readMarkOf, withoutMarks } from "./read-marks.ts";
 
 type Metadata = {
-  readonly tags: readonly string[];
+  readonly tags: string[];
   /** When the cached function started. */
   readonly timestamp: number;
   /** In seconds, like `expire`. */
@@ -25,11 +26,10 @@ type Result = Metadata & { readonly value: ReadableStream<Uint8Array> };
 
 type Stored = Metadata & { readonly value: Uint8Array };
 
-type PendingFill = {
+type PendingFill = Pick<Lookup<Stored>, "index" | "fill"> & {
   readonly endedAt: number;
   /** The implicit tags of the request's path, which `revalidatePath` revalidates. */
   readonly softTags: readonly string[];
-  readonly fill: Fill;
 };
 
 /** @internal */
@@ -66,17 +66,22 @@ export function useCacheHandler(entries: SharedEntries): UseCacheHandler {
   }
 
   async function store(name: string, pendingResult: Promise<Result>): Promise<void> {
+    let result: Result;
     let stored: Stored;
     try {
-      const result = await pendingResult;
-      stored = { ...result, value: await new Response(result.value).bytes() };
+      result = await pendingResult;
+      const value = await new Response(result.value).bytes();
+      stored = { ...result, tags: withoutMarks(result.tags), value };
     } catch {
       // The cached function has failed, which Next.js reports itself.
       return;
     }
+    const fills = takeFills(name, stored.timestamp);
+    // Next.js shares this array with the callers that have joined the function (read-marks.ts).
+    result.tags.push(readMarkOf(Math.max(0, ...fills.map(({ index }) => index()))));
     await Promise.all(
-      takeFills(name, stored.timestamp).map(({ softTags, fill }) =>
-        fill({ value: stored, tags: [...stored.tags, ...softTags], expireSeconds: stored.expire }),
+      fills.map(({ softTags, fill }) =>
+        fill({ value: stored, tags: [...result.tags, ...softTags], expireSeconds: stored.expire }),
       ),
     );
   }
@@ -88,10 +93,10 @@ export function useCacheHandler(entries: SharedEntries): UseCacheHandler {
       await runningSets.get(name);
       // Only the tags that are stored with an entry can invalidate it, so they are part of its key.
       const storedKey = JSON.stringify(["use cache", name, ...softTags]);
-      const { value: stored, isStale, fill } = await entries.lookUp<Stored>(storedKey);
+      const { value: stored, isStale, index, fill } = await entries.lookUp<Stored>(storedKey);
       const endedAt = now();
       if (stored === null || isStale || endedAt > stored.timestamp + stored.revalidate * 1000)
-        expectResult(name, { endedAt, softTags, fill });
+        expectResult(name, { endedAt, softTags, index, fill });
       if (stored === null) return undefined;
       const revalidate = isStale ? -1 : stored.revalidate;
       return { ...stored, revalidate, value: streamOf(stored.value) };

@@ -4,6 +4,7 @@
  */
 
 import { freeBytes } from "../../base/bytes.ts";
+import { type LogIndex, minIndex, noIndex } from "../../base/ids.ts";
 import { cacheLevel, tagsLevel } from "../../machine/feature-level.ts";
 import { cachePrefixOf } from "../../operations/cache-keys.ts";
 import { tagHeaderBytes, tagKeyInCache, tagOfKeyInCache } from "../../operations/cache-tags.ts";
@@ -94,11 +95,14 @@ export type CacheLookup = {
   readonly entry: Entry | null;
   /** The entry's tags that have been invalidated. If there are any, the entry is stale. */
   readonly invalidatedTags: readonly string[];
+  /** Returns the log index of the lookup, or 0 if the store has been replaced since. */
+  readonly index: () => LogIndex;
   /**
    * Stores a value that was computed after the lookup. Returns false if it does not fit, or if the
-   * entry has changed or one of the new tags has been invalidated since the lookup.
+   * entry has changed or one of the new tags has been invalidated since the lookup. If the value
+   * contains older data, `since` is the index of a lookup that preceded that data.
    */
-  readonly fill: (value: Value, options?: CachePutOptions) => Promise<boolean>;
+  readonly fill: (value: Value, options?: CachePutOptions, since?: LogIndex) => Promise<boolean>;
 };
 
 /** A value to store. A fill has a condition. */
@@ -224,16 +228,19 @@ export class Cache {
       hit === null
         ? await reads.read(storedKey, options)
         : { found: hit.stored, index: reads.copies!.indexOf(storedKey) };
-    const condition = fillConditionOf(read);
+    const { index } = read;
+    const ownCondition = fillConditionOf(read);
     const { store } = calls.client;
     return {
       entry: hit === null ? entryOfRead(key, read) : entryOfHit(key, hit),
       invalidatedTags: read.invalidated?.map((one) => decodeKey(tagOfKeyInCache(one))) ?? noTags,
-      fill: async (value, limits = {}) => {
+      index: () => (store?.isReplaced === true ? noIndex : index),
+      fill: async (value, limits = {}, since = index) => {
         const write = this.#prepareWrite(value, limits, "cache.fill");
         if (write !== null && this.#isInOutage) return await reads.outages.reject();
         // The log index of the lookup means nothing in another store.
         if (write === null || store?.isReplaced === true) return false;
+        const condition = { ...ownCondition, unwrittenSince: minIndex(index, since) };
         return await this.#put(storedKey, { ...write, condition }, limits, atTagsLevel);
       },
     };

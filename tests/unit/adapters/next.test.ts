@@ -458,6 +458,57 @@ describe("use cache", () => {
     expect(found.map(({ text }) => text)).toEqual([undefined, undefined, "old"]);
   });
 
+  /** Starts the function "inner". Its `finish` returns the tags that Next.js passes to its callers. */
+  async function startInner() {
+    await a.Handler.get("inner", ["_N_T_/first"]);
+    const result = resultOf("old");
+    return async () => {
+      await a.Handler.set("inner", Promise.resolve(result));
+      return [...result.tags];
+    };
+  }
+
+  describe.each(["page", "use cache"])("a %s that joins a running function", (kind) => {
+    test.each([
+      ["price", undefined],
+      [pathTag, undefined],
+      ["other", "old"],
+    ])("after a revalidation of %s leaves %p in the cache", async (tag, text) => {
+      await b.Handler.updateTags(["price", pathTag]);
+      const finishInner = await startInner();
+      await b.Handler.updateTags([tag]);
+      const joiner = await readers[kind](a);
+      await joiner.finish("old", await finishInner());
+      expect((await readers[kind](b)).text).toBe(text);
+    });
+
+    test("is not stored if no lookup preceded that function", async () => {
+      const result = resultOf("old");
+      await b.Handler.updateTags(["price"]);
+      const joiner = await readers[kind](a);
+      await a.Handler.set("inner", Promise.resolve(result));
+      await joiner.finish("old", result.tags);
+      expect((await readers[kind](b)).text).toBeUndefined();
+    });
+  });
+
+  test("a page is not stored if it joins a function that has joined an outdated one", async () => {
+    const finishInner = await startInner();
+    await b.Handler.updateTags(["price"]);
+    const outer = await read(a, "outer");
+    const tags = await finishInner();
+    const page = await readers.page(a);
+    await outer.finish("old", tags);
+    await page.finish("old", tags);
+    expect((await readers.page(b)).text).toBeUndefined();
+  });
+
+  test("a stored result does not keep its age, which would hold back later pages", async () => {
+    const finishInner = await startInner();
+    await (await read(a)).finish("old", await finishInner());
+    expect((await b.Handler.get("k", [pathTag])).tags).toEqual(["price"]);
+  });
+
   test("a slow function cannot use a lookup that came after its start", async () => {
     const [slow, fast] = [await read(a), await read(a)];
     await fast.finish("old");
