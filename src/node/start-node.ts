@@ -35,6 +35,8 @@ import { checkNewStoreFolder, findBuildOutput } from "./surroundings.ts";
  * the new level to take effect.
  */
 const levelTiming = { waitMs: 30_000, pollMs: 10 } as const;
+/** After raising its level, a node waits up to `waitMs` for the first snapshot of that level. */
+const extensionTiming = { waitMs: 30_000, pollMs: 10 } as const;
 
 type RaiseOutcome = "raised" | "reserved-keys" | "timed-out";
 
@@ -195,6 +197,8 @@ async function raiseLevel({ replica, push }: OpenNode, signal: AbortSignal): Pro
   const isDone = (): boolean => isRaised() || signal.aborted;
   await pollUntil(isDone, levelTiming, () => push({ kind: "raise-level" }));
   if (!isRaised()) return "timed-out";
+  // A short run must not leave the store in a `.snap` file (storage/file-names.ts).
+  await pollUntil(() => !replica.snapshots.isChangingExtension || signal.aborted, extensionTiming);
   return replica.applier.level < latestLevel ? "reserved-keys" : "raised";
 }
 

@@ -100,7 +100,9 @@ export function describeRepair(
  */
 export const formatDamage = (
   salvage: Pick<SalvagedJournal, "damages" | "damagedSnapshots">,
-): string => [...salvage.damages.map(formatLocation), ...salvage.damagedSnapshots].join(", ");
+): string =>
+  [...salvage.damages.map(formatLocation), ...salvage.damagedSnapshots].join(", ") ||
+  "a file is missing";
 
 const formatLocation = ({ file, offset, bytes }: DamagedRange): string =>
   bytes === 0 ? `${file} at byte ${offset}` : `${file} at byte ${offset} (${bytes} bytes)`;

@@ -3,9 +3,10 @@
  * happens next to an even older release (docs/reference/compatibility.md).
  */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
-import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { buildRelease, lastRelease, type Release } from "../../../scripts/shared/releases.ts";
+import { open } from "../../../src/embedded.ts";
 import { connect } from "../../../src/index.ts";
 import { mixedCluster } from "../../support/harness/mixed-cluster.ts";
 import { freePorts } from "../../support/harness/ports.ts";
@@ -15,6 +16,7 @@ import { step } from "../../support/harness/step.ts";
 
 type Cluster = ReturnType<typeof mixedCluster>;
 
+const embeddedPath = join(import.meta.dir, "../../../src/embedded.ts");
 const valueOfSize = (bytes: number): Uint8Array => new Uint8Array(bytes).map((_, at) => at % 251);
 const megabyte = valueOfSize(1_000_000);
 
@@ -182,6 +184,29 @@ describe.skipIf(lacksRelease(lastRelease))("next to the last release", () => {
     await logs(cluster, 1, /use the version of rusty-boat that wrote the file/);
     await switchTo(releases.new);
     expect(await boat.increment("count")).toBe(62);
+  });
+
+  test("once `open` has raised the level, the store no longer needs a .snap file", async () => {
+    const cluster = mixedCluster(await freePorts(), ["--snapshot-every", "20"], [1]);
+    clusters.push(cluster);
+    const { url, secretFile } = cluster;
+    const data = cluster.dataOf(1);
+    const oldFiles = () => readdirSync(data).filter((name) => name.endsWith(".snap"));
+    cluster.start(1, releases.old.executable);
+    await cluster.caughtUp(1);
+    {
+      await using boat = await connect({ nodes: url, secretFile, timeoutMs: 30_000 });
+      for (let key = 0; key < 30; key++) await boat.put(`${key}`, megabyte);
+      await eventually("there is a snapshot", () => oldFiles()[0] ?? null);
+    }
+    await cluster.stop(1);
+    const program = `import { open } from ${JSON.stringify(embeddedPath)};
+      await open({ data: ${JSON.stringify(data)} });
+      process.kill(process.pid, "SIGKILL");`;
+    await Bun.spawn([process.execPath, "--eval", program], { stderr: "ignore" }).exited;
+    for (const name of oldFiles()) rmSync(join(data, name));
+    await using boat = await open({ data });
+    expect(await boat.count()).toBe(30);
   });
 });
 

@@ -153,6 +153,7 @@ describe("a repairing server fetches", () => {
       stage.startRepairing(2);
       stage.waitUntilRepaired(2);
       expect(logOf(stage.server(2))).toContain("a snapshot up to entry");
+      expect(logOf(stage.server(2))).toContain(how === "gone" ? "a file is missing" : name);
       expect(disk.list().some((one) => one.endsWith(".snapshot.damaged-1"))).toBe(
         how === "damaged",
       );
