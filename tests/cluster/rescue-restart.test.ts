@@ -128,7 +128,7 @@ posixTest("the manual's commands recover an embedded store, or start it empty", 
   expect(await keysIn(join(cwd, "recovered"))).toEqual(["saved"]);
 
   // Release 0.9.0 renames the files like this when it saves another store.
-  await run(`for file in data/rescued/node1.*[dp]; do mv "$file" "$file.damaged-1"; done`);
+  await run(`for file in data/rescued/node1.*[dt]; do mv "$file" "$file.damaged-1"; done`);
   await run(renamedInManual);
   expect(await keysIn(join(cwd, "recovered-earlier"))).toEqual(["saved"]);
 });
