@@ -280,7 +280,7 @@ describe.skipIf(lacksRelease(lastRelease))("a cluster running the last release",
           await cluster.caughtUp(2);
           await cluster.caughtUp(3);
           await Promise.all([cluster.stop(2), embedded!.dispose()]);
-          const tooOld = /release-too-old|snapshot-incompatible/;
+          const tooOld = /release-too-old|log-incompatible/;
           const { exit, stderr } = await runProgram(old.executable, cluster.nodeWords(2));
           expect([exit, stderr]).toEqual([6, expect.stringMatching(tooOld)]);
           // If the new level appears only in the log, the node fails after `open` has returned.
