@@ -30,7 +30,7 @@ const joinedBytes = 512 << 10;
 /**
  * Returns one recipient that writes all the stanzas of the header. The library takes a recipient
  * with an unknown stanza for a post-quantum key, and refuses it beside a classic key, so the
- * fingerprint cannot be a recipient of its own.
+ * fingerprint cannot be added as a separate recipient.
  */
 function headerRecipient({ age, recipients, fingerprint }: BackupKey): Recipient {
   // The library does not export the classes of its recipients, so an `Encrypter` creates them.
