@@ -46,6 +46,7 @@
  *    `freeSlots` in "take" and `claimAgeMs` in "admit", for prefetching under a rate (rate-window.ts).
  *    `keepMs` in "publish" (kept-messages.ts).
  *    "tagged-put" (cache-tags.ts).
+ *    Other writes cannot take the rate limits' part of the reserve (space/allowances.ts).
  *
  * queue-rules.ts lists the rules for queues at each level, and size-rules.ts those for the quota.
  */

@@ -68,6 +68,12 @@ const table = {
   // This is how etcd clients implement sessions, locks and elections.
   session: { description: "A lease and its small keys", storeShare: 3 / 4, keyShare: 0 },
   lock: { description: "A lock", storeShare: 1, keyShare: "locks" },
+  // Results, for example, can stay in the reserve for days, and pages must be served meanwhile.
+  "reserved-rate-limit": {
+    description: "A rate limit or counter, if together they fit in their share",
+    storeShare: unlimited,
+    keyShare: 0,
+  },
   "job-move": {
     description: "Starting, requeuing or failing a job",
     storeShare: unlimited,

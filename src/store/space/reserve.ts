@@ -58,6 +58,10 @@ export function resumeQuota(store: SizedKeys): void {
 const mayUseReserve = (level: number, { storeShare }: Allowance): boolean =>
   storeShare > 0 && sizeRulesAt(level).hasReserve;
 
+/** Returns the size of an allowance's share of the store's reserve. */
+export const shareBytesOf = ({ quota }: SizedKeys, { storeShare }: Allowance): number =>
+  quota === null ? 0 : storeShare * reserveBytesOf(quota.memoryBytes);
+
 /** Returns the store size at which the jobs' part of the reserve ends. */
 const jobsLimitOf = (reserveBase: number, quota: Capacity): number =>
   reserveBase + jobsShare * reserveBytesOf(quota.memoryBytes);
@@ -85,8 +89,7 @@ export function allowedBytesOfStore(store: SizedKeys, allowance: Allowance): num
   const { quota, level } = store;
   if (quota === null || !mayUseReserve(level, allowance)) return 0;
   const base = must(store.reserveBase, "the start of the reserve has been recorded");
-  const shareBytes = allowance.storeShare * reserveBytesOf(quota.memoryBytes);
-  const allowedBytes = base - quotaBytesOf(quota) + shareBytes;
+  const allowedBytes = base - quotaBytesOf(quota) + shareBytesOf(store, allowance);
   if (!queueRulesAt(level).alwaysMovesJobs || allowance.storeShare <= jobsShare)
     return allowedBytes;
   // What the queues have taken beyond their part does not count against locks and sessions.

@@ -5,14 +5,17 @@
 
 import { noLease } from "../../operations/command.ts";
 import { isCounterKey } from "../../operations/counter-keys.ts";
+import { rateLimitPrefix } from "../../operations/limits.ts";
 import { isLockKey } from "../../operations/lock-keys.ts";
 import { queuesPrefix } from "../../operations/queues/names-in-keys.ts";
 import { isControlKey, jobStateOfKey, queueRulesAt } from "../../operations/queues/queue-rules.ts";
 import { itemBytes, sizeRulesAt } from "../../operations/sizes/size-rules.ts";
 import type { KeyWrites } from "../keys/key-writes.ts";
-import type { WriteKind } from "./allowances.ts";
+import { allowances, type WriteKind } from "./allowances.ts";
 import { isJobMove } from "./job-moves.ts";
 import { controlItemBytesMax, effectOnJobs } from "./queue-writes.ts";
+import { rateLimitBytes } from "./rate-limit-share.ts";
+import { shareBytesOf } from "./reserve.ts";
 import { isScheduledRun } from "./scheduled-runs.ts";
 import type { SizedKeys } from "./usage.ts";
 
@@ -57,9 +60,15 @@ export function classifyWrite(
   if (summary.isControl || changesJobs)
     return queueRulesAt(level).enforcesLimits ? effectOnJobs(writes, keys, level) : "job-change";
   if (summary.endsRun) return "job-result";
-  if (sizeRulesAt(level).hasRoutineReserve && (isRateLimit || isScheduledRun(writes, keys, level)))
-    return summary.addsCounter ? "new-counter" : "routine";
-  return "ordinary";
+  const rules = sizeRulesAt(level);
+  if (!rules.hasRoutineReserve || !(isRateLimit || isScheduledRun(writes, keys, level)))
+    return "ordinary";
+  const kind = summary.addsCounter ? "new-counter" : "routine";
+  const isReserved =
+    rules.keepsRateLimitReserve &&
+    summary.isInRateLimits &&
+    rateLimitBytes(store) + growthBytes <= shareBytesOf(store, allowances[kind]);
+  return isReserved ? "reserved-rate-limit" : kind;
 }
 
 /** The fields that begin with `is` hold for every key that gets a value. */
@@ -67,6 +76,7 @@ type Summary = {
   isLock: boolean;
   isSession: boolean;
   isInQueues: boolean;
+  isInRateLimits: boolean;
   isControl: boolean;
   addsCounter: boolean;
   endsRun: boolean;
@@ -79,6 +89,7 @@ function summarize({ keys, leases, level }: SizedKeys, writes: KeyWrites): Summa
     isLock: true,
     isSession: true,
     isInQueues: true,
+    isInRateLimits: true,
     isControl: true,
     addsCounter: false,
     endsRun: false,
@@ -98,6 +109,7 @@ function summarize({ keys, leases, level }: SizedKeys, writes: KeyWrites): Summa
     summary.isLock &&= isLockKey(key) && write.lease !== noLease && bytes <= lockItemBytesMax;
     summary.isSession &&= isGranted && bytes <= sessionItemBytesMax;
     summary.isInQueues &&= key.startsWith(queuesPrefix);
+    summary.isInRateLimits &&= key.startsWith(rateLimitPrefix);
     summary.isControl &&= isControlKey(key, level) && bytes <= controlItemBytesMax;
     summary.addsCounter ||= isCounterKey(key) && !keys.has(key);
     if (jobState !== null && !keys.has(key)) summary.addedJobs += 1;

@@ -1,9 +1,10 @@
 /** Tests that rate limits and schedules keep working in a store that other data has filled. */
-import { expect, test } from "bun:test";
+import { describe, expect, test } from "bun:test";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { keyCallsOf } from "../../../src/library/key-calls.ts";
 import { runTrigger } from "../../../src/library/queue/schedules.ts";
 import { putOperation } from "../../../src/operations/command.ts";
+import { counterKeyOf } from "../../../src/operations/counter-keys.ts";
 import { reserveBytesOf } from "../../../src/operations/limits.ts";
 import { parseTrigger, timedNameKey } from "../../../src/operations/queues/queue-keys.ts";
 import { usedBytes } from "../../../src/store/space/usage.ts";
@@ -12,6 +13,7 @@ import { put } from "./session-store.ts";
 
 const quotaBytes = 1 << 20;
 const eighth = reserveBytesOf(quotaBytes) / 8;
+const tenth = reserveBytesOf(quotaBytes) / 10;
 const start = 2 ** 41;
 const txn = (success) => ({
   kind: "txn",
@@ -39,9 +41,13 @@ function fullStore({ level = 9, rules = {}, data = {} } = {}) {
   );
   const prefix = "overlap" in rules ? keys.groupedTrigger : keys.trigger;
   bench.write(put(timedNameKey(prefix, start, "purge"), 0));
+  fillUp(bench);
+  return bench;
+}
+
+function fillUp(bench) {
   bench.write(put("filler", 0));
   bench.write(put("filler", quotaBytes - usedBytes(bench.store)));
-  return bench;
 }
 
 /** Does what a worker does when the schedule is due. `change` edits the steps that it sends. */
@@ -77,6 +83,54 @@ test("rate limits may fill an eighth of the reserve, from level 9 on", () => {
   expect(bench.write(put("rate-limit/a", 1)).kind).toBe("store-full");
   for (let at = 0; bench.write(admit(at)).kind === "transacted"; at++);
   expect(quotaBytes + eighth - usedBytes(bench.store)).toBeWithin(0, 200);
+});
+
+describe.each([
+  ["rate limits", admit, eighth],
+  ["counters", (name) => ({ kind: "incr", key: counterKeyOf(name), by: 1, ttlMs: 9e6 }), tenth],
+])("%s", (_, count, shareBytes) => {
+  const isFull = ({ kind }) => kind === "store-full";
+
+  /** Writes until the store refuses, and returns by how much it has grown. */
+  function flood(bench, operationAt) {
+    const before = usedBytes(bench.store);
+    for (let at = 0; at < 2000 && !isFull(bench.write(operationAt(`${at}`))); at++);
+    return usedBytes(bench.store) - before;
+  }
+
+  const lock = (name) => put(`lock/a/${name}`, 9000, { expiry: { kind: "ttl", ttlMs: 9e6 } });
+  const signal = (name) => put(`queue/q${name}/:signal`, 7000);
+
+  test.each([
+    ["queues", signal],
+    ["locks", lock],
+  ])("keep their part of a reserve that %s have used, from level 12 on", (_, other) => {
+    const [old, bench] = [11, 12].map((level) => fullStore({ level }));
+    for (const one of [old, bench]) expect(flood(one, other)).toBeGreaterThan(3 * eighth);
+    expect(flood(old, count)).toBe(0);
+    expect(shareBytes - flood(bench, count)).toBeWithin(0, 200);
+    bench.restart();
+    expect(flood(bench, (name) => count(`more/${name}`))).toBe(0);
+  });
+
+  test("get their part only once, so a flood leaves the rest to jobs", () => {
+    expect(shareBytes - flood(fullStore({ level: 12 }), count)).toBeWithin(0, 200);
+  });
+
+  test("can use the reserve although they were larger before the store filled up", () => {
+    const bench = fullStore({ level: 12 });
+    bench.write({ kind: "delete", key: "filler" });
+    for (let at = 0; at < 300; at++) bench.write(count(`early/${at}`));
+    expect(usedBytes(bench.store)).toBeGreaterThan(eighth);
+    fillUp(bench);
+    expect(shareBytes - flood(bench, count)).toBeWithin(0, 200);
+  });
+
+  test("under another prefix get no part of their own, because nothing would bound it", () => {
+    const bench = fullStore({ level: 12 });
+    flood(bench, signal);
+    expect(flood(bench, (name) => ({ ...count(name), key: `elsewhere/${name}` }))).toBe(0);
+  });
 });
 
 test.each([[{}], [{ priority: 1 }], [{ group: "g" }]])(

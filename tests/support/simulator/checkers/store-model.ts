@@ -544,20 +544,27 @@ export class StoreModel {
     if (share === 0) return size - quotaBytes;
     this.#reserveBase = Math.max(quotaBytes, Math.min(this.#reserveBase, this.size));
     this.#coverage.add("reserve-used");
-    return size - this.#reserveBase - share * Math.max(256 << 10, this.quota.memoryBytes / 16);
+    const shareBytes = share * Math.max(256 << 10, this.quota.memoryBytes / 16);
+    const isOfCounters = this.level >= 12 && share <= 0.125;
+    if (isOfCounters && this.#countersSizeWith(new Map(), {}) + size - this.size <= shareBytes)
+      return 0;
+    return size - this.#reserveBase - shareBytes;
+  }
+
+  #countersSizeWith(writes: Sums, { isOwn = false, ttlBytes = this.level >= 10 ? 80 : 0 }): number {
+    return sum(
+      [...new Set([...this.keys, ...writes.keys()])].map((key) => {
+        const held = writes.get(key) ?? this.#valueAt(key, Number.POSITIVE_INFINITY);
+        if (held === null || !key.startsWith("rate-limit/")) return 0;
+        if (this.#isWindowCounter(key, held) || (isOwn && !this.#belongsToSender(key))) return 0;
+        return this.#itemSize(key, held) + (held.lease === 0 ? 0 : ttlBytes);
+      }),
+    );
   }
 
   /** Returns a `store-full` reply if the counters would outgrow the rate limits' share. */
   #refusalOfCounts(counts: Sums): Reply | null {
-    const sizeWith = (writes: Sums, { isOwn = false, ttlBytes = this.level >= 10 ? 80 : 0 }) =>
-      sum(
-        [...new Set([...this.keys, ...writes.keys()])].map((key) => {
-          const held = writes.get(key) ?? this.#valueAt(key, Number.POSITIVE_INFINITY);
-          if (held === null || !key.startsWith("rate-limit/")) return 0;
-          if (this.#isWindowCounter(key, held) || (isOwn && !this.#belongsToSender(key))) return 0;
-          return this.#itemSize(key, held) + (held.lease === 0 ? 0 : ttlBytes);
-        }),
-      );
+    const sizeWith = this.#countersSizeWith.bind(this);
     const hasNewName = [...counts].some(([key, write]) => {
       const held = this.#valueAt(key, Number.POSITIVE_INFINITY);
       return !this.#isWindowCounter(key, write) && (!held || this.#isWindowCounter(key, held));
