@@ -99,7 +99,8 @@ export function useCacheHandler(entries: SharedEntries): UseCacheHandler {
         expectResult(name, { endedAt, softTags, index, fill });
       if (stored === null) return undefined;
       const revalidate = isStale ? -1 : stored.revalidate;
-      return { ...stored, revalidate, value: streamOf(stored.value) };
+      const tags = [...stored.tags, readMarkOf(index())];
+      return { ...stored, tags, revalidate, value: streamOf(stored.value) };
     },
 
     async set(key, result) {

@@ -482,6 +482,17 @@ describe("use cache", () => {
       expect((await readers[kind](b)).text).toBe(text);
     });
 
+    test.each([
+      ["price", undefined],
+      ["other", "old"],
+    ])("or a hit, after a revalidation of %s, leaves %p in the cache", async (tag, text) => {
+      await (await startInner())();
+      const { tags } = await a.Handler.get("inner", ["_N_T_/first"]);
+      await b.Handler.updateTags([tag]);
+      await (await readers[kind](a)).finish("old", tags);
+      expect((await readers[kind](b)).text).toBe(text);
+    });
+
     test("is not stored if no lookup preceded that function", async () => {
       const result = resultOf("old");
       await b.Handler.updateTags(["price"]);
@@ -505,8 +516,14 @@ describe("use cache", () => {
 
   test("a stored result does not keep its age, which would hold back later pages", async () => {
     const finishInner = await startInner();
-    await (await read(a)).finish("old", await finishInner());
-    expect((await b.Handler.get("k", [pathTag])).tags).toEqual(["price"]);
+    await (await read(a, "outer", [])).finish("old", await finishInner());
+    // From the second round on, the hit can come from the client's memory.
+    for (const key of times(4, String)) {
+      await a.Handler.updateTags([pathTag]);
+      const page = await readers.page(b, key);
+      await page.finish("new", (await b.Handler.get("outer", [])).tags);
+      expect((await readers.page(a, key)).text).toBe("new");
+    }
   });
 
   test("a slow function cannot use a lookup that came after its start", async () => {
