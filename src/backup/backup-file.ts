@@ -223,7 +223,12 @@ export class DamagedBackupError extends OperatorError {
       message,
       reason,
       suggestions: suggestions ?? [
-        "restore another revision with --at; `cluster restore TARGET --verify` lists them",
+        {
+          commandLine:
+            "restore another revision with --at; `cluster restore TARGET --verify` lists them",
+          embedded:
+            "to restore another revision, choose one from `cluster restore TARGET --verify`, open the folder without `backup` and `restoreIfEmpty`, and run `rusty-boat cluster restore TARGET --at REVISION` while it is open",
+        },
         "if a full copy is damaged, move it out of the target; the restore then starts from the previous one",
       ],
       exitCode: exitCodes.dataDamaged,

@@ -70,7 +70,10 @@ test.each([
     message: "b/f is damaged",
     reason: `at byte ${offset}, ${problem}`,
     suggestions: [
-      expect.stringContaining("--verify"),
+      {
+        commandLine: expect.stringContaining("--verify"),
+        embedded: expect.stringContaining("--verify"),
+      },
       expect.stringContaining("move it out of the target; the"),
     ],
   });

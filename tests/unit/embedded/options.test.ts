@@ -6,6 +6,7 @@ import { afterAll, afterEach, expect, test } from "bun:test";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { DamagedBackupError } from "../../../src/backup/backup-file.ts";
 import { formatAddress } from "../../../src/base/address.ts";
 import { datagramBytesDefault } from "../../../src/base/network.ts";
 import { backupCommand } from "../../../src/cli/commands/cluster/backup.ts";
@@ -321,6 +322,13 @@ test.each([
   expect(`${message}\n`).toContain(`${advice}\n`);
   // Flags may appear only inside suggested commands.
   expect(message.replaceAll(/rusty-boat cluster .*/g, "")).not.toContain("--");
+});
+
+test("the advice for a damaged backup has a whole command that restores into the open folder", () => {
+  const { details } = new DamagedBackupError("a file is missing", "why");
+  expect(toBoatError({ kind: "operator", details }, "/d").message).toContain(
+    "`rusty-boat cluster restore TARGET --at REVISION --data /d` while it is open",
+  );
 });
 
 test("if advice has separate CLI and embedded versions, an application gets the embedded version", () => {
