@@ -26,8 +26,8 @@ import { groupOf, LargestPrefixes } from "../../operations/sizes/sizes-read.ts";
 import { measurePrefixes } from "../keys/prefix-sizes.ts";
 import type { Lease } from "../leases/leases.ts";
 import { largestQueues, measureGroups } from "../queues/queries.ts";
-import { rateLimitBytes } from "../space/rate-limit-share.ts";
 import { reportedKeyBytes, reportedStoreBytes } from "../space/reported-usage.ts";
+import { rateLimitBytes } from "../space/usage.ts";
 import type { Store } from "../store.ts";
 
 /**

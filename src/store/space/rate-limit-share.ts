@@ -9,28 +9,11 @@ import { sizeRulesAt } from "../../operations/sizes/size-rules.ts";
 import type { KeyWrites } from "../keys/key-writes.ts";
 import { rateLimitIntervals } from "../keys/range-sizes.ts";
 import type { StoreFull } from "./quota.ts";
-import { type SizedKeys, windowItemBytesIn } from "./usage.ts";
+import { type RateLimitSize, rateLimitSizeIn, type SizedKeys } from "./usage.ts";
 
 /** Returns true if an increment of the key is limited like an "admit" step. */
 export const isCounter = (level: number, key: string): boolean =>
   sizeRulesAt(level).hasCounters && isCounterKey(key);
-
-/** The size of rate limit keys other than window counters, and the size of their TTLs. */
-type RateLimitSize = { itemBytes: number; ttlBytes: number };
-
-function rateLimitSizeIn(store: SizedKeys, intervals: Intervals): RateLimitSize {
-  const { sizes, sizeRules } = store.keys;
-  return {
-    itemBytes: sizes.bytesIn(intervals) - windowItemBytesIn(store, intervals),
-    ttlBytes: sizeRules.hasStrictRateLimitShare ? sizes.sumIn(intervals, "rateLimitTtlBytes") : 0,
-  };
-}
-
-/** Returns what counts toward the rate limits' share of the store's quota. */
-export function rateLimitBytes(store: SizedKeys): number {
-  const size = rateLimitSizeIn(store, rateLimitIntervals);
-  return size.itemBytes + size.ttlBytes;
-}
 
 /**
  * Checks that the writes of rate limits and counters fit in the share of the quota that they may

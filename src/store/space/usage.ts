@@ -130,8 +130,25 @@ export const cacheShareBytesOf = (quota: Capacity): number =>
 export const cacheBytesOfKey = ({ keys }: SizedKeys, { intervals }: KeyQuota): number =>
   keys.caches.entries === 0 ? 0 : keys.sizes.bytesIn(intersect(intervals, cacheIntervals));
 
-export const windowItemBytesIn = ({ keys }: SizedKeys, intervals: Intervals): number =>
+const windowItemBytesIn = ({ keys }: SizedKeys, intervals: Intervals): number =>
   keys.windowCounters.entries === 0 ? 0 : keys.sizes.sumIn(intervals, "windowItemBytes");
+
+/** The size of rate limit keys other than window counters, and the size of their TTLs. */
+export type RateLimitSize = { itemBytes: number; ttlBytes: number };
+
+export function rateLimitSizeIn(store: SizedKeys, intervals: Intervals): RateLimitSize {
+  const { sizes, sizeRules } = store.keys;
+  return {
+    itemBytes: sizes.bytesIn(intervals) - windowItemBytesIn(store, intervals),
+    ttlBytes: sizeRules.hasStrictRateLimitShare ? sizes.sumIn(intervals, "rateLimitTtlBytes") : 0,
+  };
+}
+
+/** Returns what counts toward the rate limits' share of the store's quota. */
+export function rateLimitBytes(store: SizedKeys): number {
+  const size = rateLimitSizeIn(store, rateLimitIntervals);
+  return size.itemBytes + size.ttlBytes;
+}
 
 /** Returns the size of the cache entries and window counters under a named key's prefixes. */
 export const evictableBytesOfKey = (store: SizedKeys, quota: KeyQuota): number =>

@@ -14,10 +14,9 @@ import type { KeyWrites } from "../keys/key-writes.ts";
 import { allowances, type WriteKind } from "./allowances.ts";
 import { isJobMove } from "./job-moves.ts";
 import { controlItemBytesMax, effectOnJobs } from "./queue-writes.ts";
-import { rateLimitBytes } from "./rate-limit-share.ts";
 import { shareBytesOf } from "./reserve.ts";
 import { isScheduledRun } from "./scheduled-runs.ts";
-import type { SizedKeys } from "./usage.ts";
+import { rateLimitBytes, type SizedKeys } from "./usage.ts";
 
 const lockItemBytesMax = 16 << 10;
 const sessionItemBytesMax = 1 << 10;

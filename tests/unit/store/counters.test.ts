@@ -8,8 +8,12 @@ import {
 import { reserveBytesOf } from "../../../src/operations/limits.ts";
 import { rateLimitIntervals } from "../../../src/store/keys/range-sizes.ts";
 import { mustTrimCaches } from "../../../src/store/space/eviction.ts";
-import { rateLimitBytes } from "../../../src/store/space/rate-limit-share.ts";
-import { cacheBytes, usedBytes, windowCounterBytes } from "../../../src/store/space/usage.ts";
+import {
+  cacheBytes,
+  rateLimitBytes,
+  usedBytes,
+  windowCounterBytes,
+} from "../../../src/store/space/usage.ts";
 import { setLevel } from "../../../src/store/store.ts";
 import { createKey, put, SessionStore } from "./session-store.ts";
 
