@@ -5,7 +5,7 @@
  * the handler. A page that is looked up after a revalidation can thus contain data from before it.
  * Next.js passes such a caller the result's tags, once the handler's `set` has finished. `set`
  * therefore adds a *read mark* to these tags: the log index of a lookup that preceded the function.
- * Callers can also join a `get` that is in progress, so a hit gets the mark of its own lookup.
+ * Callers can also join a `get` that is in progress, so a hit is marked with its log index.
  * A render is stored only if none of its tags has been revalidated since its oldest mark.
  */
 import type { LogIndex } from "../../base/ids.ts";
